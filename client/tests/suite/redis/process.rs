@@ -207,11 +207,11 @@ fn http_counts_commands_and_outlasts_idle_and_wrong_requests() {
     assert_eq!(request(&http, "HEAD /livez"), (200, String::new()));
     assert_eq!(
         ["GET /keys", "POST /metrics", "no such line"].map(|line| request(&http, line).0),
-        [404, 400, 400]
+        [404, 405, 400]
     );
     let mut endless = Raw::connect(&http);
     endless.send([b"GET /", &[b'a'; (8 << 10) - 5][..]].concat());
-    assert_eq!(endless.reply(), "HTTP/1.1 400 Bad Request");
+    assert_eq!(endless.reply(), "HTTP/1.1 431 Request Header Fields Too Large");
 }
 
 /// CI gives `metrics.txt` to Prometheus's own checker.

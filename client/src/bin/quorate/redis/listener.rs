@@ -108,7 +108,7 @@ pub(crate) fn bind(address: SocketAddr) -> io::Result<Async<TcpListener>> {
 }
 
 /// Waits for a connection. Errors only go to `warn`.
-pub(super) async fn accept(socket: &Async<TcpListener>, mut warn: impl FnMut(String)) -> Async<TcpStream> {
+async fn accept(socket: &Async<TcpListener>, mut warn: impl FnMut(String)) -> Async<TcpStream> {
     // A flood of connections must not hold up the open ones.
     future::yield_now().await;
     loop {

@@ -2,80 +2,35 @@
 //!
 //! The thread of the proxy answers, so a proxy that hangs fails every check.
 
-use std::collections::VecDeque;
-use std::io;
-use std::net::{TcpListener, TcpStream};
+use std::convert::Infallible;
+use std::net::TcpListener;
 use std::rc::Rc;
-use std::time::Duration;
 
 use async_io::{Async, Timer};
-use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use quorate_client::internal::within;
-use smol::Task;
+use quorate_command_line::http::{self, Response};
 
-use super::listener::{Listener, accept};
+use super::listener::Listener;
 use super::readiness;
 
-/// The most HTTP connections. A further one closes the oldest, so that idle ones cannot delay a health check.
+/// How many HTTP connections are served at a time.
 const CONNECTIONS_MAX: usize = 16;
 
-/// The longest time that a connection may last.
-const TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The bounds of a request's head. A longer one is refused.
-const HEAD_BYTES_MAX: usize = 8 << 10;
-const HEADERS_MAX: usize = 64;
-
-/// Serves metrics and health checks on `socket`, and never returns.
-pub(crate) async fn run(socket: Async<TcpListener>, listener: Rc<Listener>) {
-    let mut open: VecDeque<Task<_>> = VecDeque::new();
-    loop {
-        let stream = accept(&socket, drop).await;
-        open.retain(|task| !task.is_finished());
-        if open.len() == CONNECTIONS_MAX {
-            open.pop_front();
-        }
-        let answered = within(Timer::after(TIMEOUT), answer(stream, listener.clone()));
-        open.push_back(listener.proxy.executor.spawn(answered));
-    }
+/// Serves metrics and health checks on `socket`.
+pub(crate) async fn run(socket: Async<TcpListener>, listener: Rc<Listener>) -> Infallible {
+    http::serve(&[socket.into()], CONNECTIONS_MAX, async |path: &str| page(path, &listener).await).await
 }
 
-async fn answer(mut stream: Async<TcpStream>, listener: Rc<Listener>) -> io::Result<()> {
-    let (mut head, mut filled) = (vec![0; HEAD_BYTES_MAX], 0);
-    let (method, target) = loop {
-        let received = stream.read(&mut head[filled..]).await?;
-        filled += received;
-        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
-        let mut request = httparse::Request::new(&mut headers);
-        match request.parse(&head[..filled]) {
-            Ok(status) if status.is_complete() => break (request.method, request.path),
-            Ok(_) if received > 0 && filled < HEAD_BYTES_MAX => {}
-            _ => break (None, None),
-        }
-    };
-    let (status, body) = match (method, target.and_then(|target| target.split('?').next())) {
-        // HAProxy checks with OPTIONS unless it is told otherwise.
-        (Some("GET" | "HEAD" | "OPTIONS"), Some(path)) => page(path, &listener).await,
-        _ => ("400 Bad Request", "send a short request with GET, HEAD or OPTIONS in HTTP/1.1\n".into()),
-    };
-    let (length, body) = (body.len(), if method == Some("HEAD") { "" } else { &body });
-    let response = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\n\
-         Content-Length: {length}\r\nCache-Control: no-store\r\nConnection: close\r\n\r\n{body}"
-    );
-    stream.write_all(response.as_bytes()).await
-}
-
-async fn page(path: &str, listener: &Listener) -> (&'static str, String) {
+async fn page(path: &str, listener: &Listener) -> Response {
     match path {
-        "/metrics" => ("200 OK", metrics(listener)),
-        "/livez" => ("200 OK", "ok\n".into()),
+        "/metrics" => Response::metrics(metrics(listener)),
+        "/livez" => Response::ok("ok\n"),
         "/readyz" => match within(Timer::after(readiness::LEADER_WAIT), readiness::check(listener)).await {
-            Some(Ok(())) => ("200 OK", "ok\n".into()),
-            Some(Err(obstacle)) => ("503 Service Unavailable", format!("{obstacle}\n")),
-            None => ("503 Service Unavailable", "no leader answers: 'quorate status' says why\n".into()),
+            Some(Ok(())) => Response::ok("ok\n"),
+            Some(Err(obstacle)) => Response::unavailable(format!("{obstacle}\n")),
+            None => Response::unavailable("no leader answers: 'quorate status' says why\n"),
         },
-        _ => ("404 Not Found", "the pages are /metrics, /livez and /readyz\n".into()),
+        _ => Response::no_such_page("the pages are /metrics, /livez and /readyz\n"),
     }
 }
 

@@ -34,6 +34,8 @@ mod users;
 
 use quorate_client::redis::{hash, resp};
 
+pub(crate) use self::engine::Splitting;
+
 /// Whether the proxy has a command of this name.
 pub(crate) fn is_command(name: &str) -> bool {
     commands::find(name.as_bytes()).is_some()

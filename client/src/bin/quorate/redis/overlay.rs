@@ -19,13 +19,22 @@ const ORDERED_FIELDS_MAX: usize = 512;
 /// After this many searches in a hash, it is cheaper to decode it.
 const SEARCHES_MAX: u8 = 16;
 
-/// Keys to read, each with whether its value is needed.
-pub(super) type Wanted = IndexMap<Bytes, bool>;
+/// How much of a key a read has to fetch.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(super) enum Need {
+    /// Its revision, kind and expiry, or that it is absent.
+    #[default]
+    Metadata,
+    Value,
+}
+
+/// The keys to read.
+pub(super) type Wanted = IndexMap<Bytes, Need>;
 
 /// What a run needed but the snapshot lacked. After the first miss the run used wrong data, so later ones are guesses.
 pub(super) enum Missed {
     Time,
-    Keys { first: (Bytes, bool), guesses: Vec<(Bytes, bool)> },
+    Keys { first: (Bytes, Need), guesses: Vec<(Bytes, Need)> },
 }
 
 /// What one read has found.
@@ -107,20 +116,21 @@ enum KeyChange {
     Value,
 }
 
+/// A key that a command has looked at or changed. Each becomes a step of the write.
 #[derive(Default)]
-struct Slot {
+struct Entry {
     /// What must still hold at the commit; none if the key was overwritten before any command looked at it.
     condition: Option<Condition<'static>>,
     item: Option<Item>,
     change: KeyChange,
     searches: u8,
-    /// What the slot adds to [`Overlay::bytes_written`].
+    /// What the entry adds to [`Overlay::bytes_written`].
     bytes: usize,
 }
 
 pub(super) struct Overlay<'a> {
     snapshot: &'a Snapshot,
-    slots: IndexMap<Bytes, Slot>,
+    entries: IndexMap<Bytes, Entry>,
     /// What the run needed but the snapshot lacked. If this is set, the run must be repeated.
     pub(super) missed: Option<Missed>,
     /// The size of the keys and values that have changed.
@@ -129,7 +139,7 @@ pub(super) struct Overlay<'a> {
 
 impl<'a> Overlay<'a> {
     pub(super) fn new(snapshot: &'a Snapshot) -> Self {
-        Self { snapshot, slots: IndexMap::new(), missed: None, bytes_written: 0 }
+        Self { snapshot, entries: IndexMap::new(), missed: None, bytes_written: 0 }
     }
 
     /// The leader's time, which stands still during a group. The clock of the proxy never decides anything.
@@ -144,12 +154,10 @@ impl<'a> Overlay<'a> {
         self.snapshot.time_shown.unwrap_or_else(|| self.now())
     }
 
-    fn note_missed_key(&mut self, key: &Bytes, needs_value: bool) {
+    fn note_missed_key(&mut self, key: &Bytes, need: Need) {
         match &mut self.missed {
-            None => {
-                self.missed = Some(Missed::Keys { first: (key.clone(), needs_value), guesses: Vec::new() })
-            }
-            Some(Missed::Keys { guesses, .. }) => guesses.push((key.clone(), needs_value)),
+            None => self.missed = Some(Missed::Keys { first: (key.clone(), need), guesses: Vec::new() }),
+            Some(Missed::Keys { guesses, .. }) => guesses.push((key.clone(), need)),
             Some(Missed::Time) => {}
         }
     }
@@ -161,15 +169,15 @@ impl<'a> Overlay<'a> {
             .keys
             .get(key)
             .is_some_and(|stored| stored.iter().all(|found| found.value.is_some()));
-        if !is_read && self.slots.get(key).is_none_or(|slot| slot.change != KeyChange::Value) {
-            self.note_missed_key(key, true);
+        if !is_read && self.entries.get(key).is_none_or(|entry| entry.change != KeyChange::Value) {
+            self.note_missed_key(key, Need::Value);
         }
     }
 
-    fn load_slot(&mut self, key: &Bytes) -> &mut Slot {
-        let at = self.slots.get_index_of(key).unwrap_or_else(|| {
+    fn load_entry(&mut self, key: &Bytes) -> &mut Entry {
+        let at = self.entries.get_index_of(key).unwrap_or_else(|| {
             let stored = self.snapshot.keys.get(key).unwrap_or_else(|| {
-                self.note_missed_key(key, false);
+                self.note_missed_key(key, Need::Metadata);
                 &None
             });
             let item = stored.as_ref().map(|stored| Item {
@@ -177,43 +185,43 @@ impl<'a> Overlay<'a> {
                 expiry: stored.expiry,
             });
             let condition = Some(condition(stored.as_ref().map(|stored| stored.revision)));
-            self.slots.insert_full(key.clone(), Slot { condition, item, ..Slot::default() }).0
+            self.entries.insert_full(key.clone(), Entry { condition, item, ..Entry::default() }).0
         });
         // A read finds no key that is due, but a command may have written one.
-        if let Slot {
+        if let Entry {
             item: Some(Item { expiry: Expiry::At(deadline), .. }), change: KeyChange::Value, ..
-        } = self.slots[at]
+        } = self.entries[at]
             && deadline < self.now()
         {
-            self.slots[at].item = None;
+            self.entries[at].item = None;
         }
-        &mut self.slots[at]
+        &mut self.entries[at]
     }
 
     /// Changes a key that was looked at, or is being overwritten.
     fn change<T>(&mut self, key: &Bytes, change: KeyChange, act: impl FnOnce(&mut Option<Item>) -> T) -> T {
-        let slot = self.slots.entry(key.clone()).or_default();
-        let result = act(&mut slot.item);
-        slot.change = slot.change.max(change);
-        self.bytes_written -= slot.bytes;
-        slot.bytes = key.len()
-            + match slot.item.as_ref().filter(|_| slot.change == KeyChange::Value).map(|item| &item.value) {
+        let entry = self.entries.entry(key.clone()).or_default();
+        let result = act(&mut entry.item);
+        entry.change = entry.change.max(change);
+        self.bytes_written -= entry.bytes;
+        entry.bytes = key.len()
+            + match entry.item.as_ref().filter(|_| entry.change == KeyChange::Value).map(|item| &item.value) {
                 Some(Value::String(value) | Value::Encoded(_, value)) => value.len(),
                 Some(Value::Hash { bytes, .. }) => *bytes,
                 None => 0,
             };
-        self.bytes_written += slot.bytes;
+        self.bytes_written += entry.bytes;
         result
     }
 
     pub(super) fn get(&mut self, key: &Bytes) -> Option<&Item> {
-        self.load_slot(key).item.as_ref()
+        self.load_entry(key).item.as_ref()
     }
 
     /// Whether a key is still as `WATCH` has found it.
     pub(super) fn is_unchanged(&mut self, key: &Bytes, revision: Option<Index>) -> bool {
-        let slot = self.load_slot(key);
-        slot.change <= KeyChange::Tombstone && slot.condition == Some(condition(revision))
+        let entry = self.load_entry(key);
+        entry.change <= KeyChange::Tombstone && entry.condition == Some(condition(revision))
     }
 
     pub(super) fn put(&mut self, key: &Bytes, mut new: Item) {
@@ -230,9 +238,10 @@ impl<'a> Overlay<'a> {
 
     /// Removes a key, and tells only whether it existed. So a rival that overwrites it meanwhile is no conflict.
     pub(super) fn discard(&mut self, key: &Bytes) -> bool {
-        let (is_first_look, existed) = (!self.slots.contains_key(key), self.remove(key).is_some());
+        let is_first_look = !self.entries.contains_key(key);
+        let existed = self.remove(key).is_some();
         if is_first_look && existed {
-            self.slots[key].condition = Some(Condition::Present);
+            self.entries[key].condition = Some(Condition::Present);
         }
         existed
     }
@@ -251,18 +260,18 @@ impl<'a> Overlay<'a> {
     }
 
     fn decoded(&mut self, key: &Bytes) -> Option<&Item> {
-        let item = self.load_slot(key).item.as_mut()?;
+        let item = self.load_entry(key).item.as_mut()?;
         item.value.decode();
         Some(item)
     }
 
     /// The value of one field of a hash.
     pub(super) fn field(&mut self, key: &Bytes, name: &Bytes) -> Result<Option<Bytes>, Reply> {
-        let slot = self.load_slot(key);
-        if let Some(Item { value: Value::Encoded(ValueKind::HASH, stored), .. }) = &slot.item
-            && slot.searches < SEARCHES_MAX
+        let entry = self.load_entry(key);
+        if let Some(Item { value: Value::Encoded(ValueKind::HASH, stored), .. }) = &entry.item
+            && entry.searches < SEARCHES_MAX
         {
-            slot.searches += 1;
+            entry.searches += 1;
             let mut found = None;
             hash::visit(stored, |field, value| found = (field == name).then_some(value).or(found))
                 .ok_or(WRONG_TYPE)?;
@@ -289,10 +298,8 @@ impl<'a> Overlay<'a> {
             None => (None, hash::encode([].into_iter()).len()),
         };
         let replaced: Vec<_> = new.keys().filter_map(|name| old?.get_key_value(name)).map(bytes_of).collect();
-        let (added, after) = (
-            new.len() - replaced.len(),
-            before + new.iter().map(bytes_of).sum::<usize>() - replaced.iter().sum::<usize>(),
-        );
+        let added = new.len() - replaced.len();
+        let after = before + new.iter().map(bytes_of).sum::<usize>() - replaced.iter().sum::<usize>();
         if after > VALUE_BYTES_MAX {
             return Err(HASH_TOO_LARGE);
         }
@@ -332,8 +339,8 @@ impl<'a> Overlay<'a> {
 
     /// The write that commits the changes if all that was looked at is still the same; none if nothing has changed.
     pub(super) fn steps(&self) -> Option<Vec<Step<'_>>> {
-        let steps = self.slots.iter().map(|(key, slot)| {
-            let action = match (slot.change, &slot.item) {
+        let steps = self.entries.iter().map(|(key, entry)| {
+            let action = match (entry.change, &entry.item) {
                 (KeyChange::None, _) => Action::Check,
                 (KeyChange::Tombstone, _) | (_, None) => Action::Delete,
                 (KeyChange::Expiry, Some(item)) => Action::Retime(item.expiry),
@@ -347,18 +354,18 @@ impl<'a> Overlay<'a> {
                     Action::Put { value: stored, kind: value.kind(), expiry: *expiry }
                 }
             };
-            Step { key: key.into(), condition: slot.condition.clone(), action }
+            Step { key: key.into(), condition: entry.condition.clone(), action }
         });
         (self.bytes_written > 0).then(|| steps.collect())
     }
 
     pub(super) fn key_of_step(&self, step: usize) -> Option<&Bytes> {
-        self.slots.get_index(step).map(|(key, _)| key)
+        self.entries.get_index(step).map(|(key, _)| key)
     }
 
     /// The first key that has changed.
     pub(super) fn key_written(&self) -> Option<&Bytes> {
-        self.slots.iter().find(|(_, slot)| slot.change != KeyChange::None).map(|(key, _)| key)
+        self.entries.iter().find(|(_, entry)| entry.change != KeyChange::None).map(|(key, _)| key)
     }
 }
 

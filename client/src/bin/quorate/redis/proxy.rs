@@ -13,7 +13,7 @@ use smol::LocalExecutor;
 use smol::channel::Sender;
 
 use super::counts::Counts;
-use super::engine::{Common, Layout};
+use super::engine::{Common, Layout, Splitting};
 use super::refusals::Refusals;
 use super::users::Users;
 
@@ -29,7 +29,7 @@ pub(crate) enum Order {
 
 pub(crate) struct Settings {
     pub(crate) order: Order,
-    pub(crate) splits_across_slots: bool,
+    pub(crate) splitting: Splitting,
     pub(crate) allows_flush: bool,
     pub(crate) runs_scripts: bool,
     /// Whether clients of other machines are treated like those of this one.
@@ -75,7 +75,7 @@ impl Proxy {
             executor: executor.clone(),
             counts: counts.clone(),
             runs_scripts: settings.runs_scripts,
-            splits_across_slots: settings.splits_across_slots,
+            splitting: settings.splitting,
         };
         Ok(Rc::new(Self {
             counts,

@@ -20,7 +20,7 @@ use super::exit::{Exit, Failure, say};
 use super::signals::StopSignals;
 use crate::redis::listener::{self, CONNECTIONS_MAX, Listener};
 use crate::redis::proxy::{Order, Proxy, Settings};
-use crate::redis::{metrics, readiness};
+use crate::redis::{Splitting, metrics, readiness};
 
 /// How many warnings may wait for standard error. Further ones are dropped, so that the proxy never waits.
 const WARNINGS_MAX: usize = 256;
@@ -117,7 +117,7 @@ fn proxy(
     let builder = super::builder(arguments, None).servers(&arguments.servers);
     let settings = Settings {
         order: if redis.order == "slot" { Order::Slot } else { Order::Connection },
-        splits_across_slots: redis.split_across_slots,
+        splitting: if redis.split_across_slots { Splitting::Allowed } else { Splitting::Forbidden },
         allows_flush: redis.allow_flush,
         runs_scripts: !redis.no_scripts,
         trusts_network: redis.trust_network,

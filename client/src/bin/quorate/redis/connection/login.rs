@@ -57,7 +57,7 @@ impl Session<'_> {
         let (proxy, is_trusted) = (self.proxy, self.proxy.trusts(&self.peer));
         let refused = |reply| {
             proxy.counts.failed_logins.update(|count| count + 1);
-            Failure::Said(reply)
+            Failure::Reply(reply)
         };
         if !is_trusted && !self.peer.is_encrypted {
             return Err(refused(Reply::error(format!("ERR {FROM_ELSEWHERE}"))));

@@ -170,7 +170,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         };
         // Only `WAIT` and `WAITAOF` can block for ever, so they end when the client disconnects.
         match if command.name().starts_with("wait") { future::or(answer, gone).await } else { answer.await } {
-            Ok(reply) | Err(Failure::Said(reply)) => reply,
+            Ok(reply) | Err(Failure::Reply(reply)) => reply,
             Err(Failure::Call(error)) => {
                 let reply = proxy.counts.failed(&error);
                 if outage.is_none() {

@@ -82,7 +82,7 @@ impl Pipeline {
         self.has_new_units = true;
         self.owed.end += 1;
         match unit {
-            Unit::Said(reply) => self.answer(own, reply),
+            Unit::Reply(reply) => self.answer(own, reply),
             unit => self.waiting.push_back((Position { own, whole: own }, unit)),
         }
     }
@@ -105,7 +105,7 @@ impl Pipeline {
 
     pub(super) async fn run_round(&mut self, proxy: &Proxy, user: &Rc<User>, copies: &mut Copies) {
         // All slots may be back in one shard. No call would tell the proxy so, as it refuses such a unit by itself.
-        let is_refused = |(_, unit): &&(_, Unit)| !unit.suits_shards(proxy.settings.splits_across_slots);
+        let is_refused = |(_, unit): &&(_, Unit)| !unit.suits_shards(proxy.settings.splitting);
         if mem::take(&mut self.has_new_units)
             && user.layout().is_sharded
             && let Some((_, unit)) = self.waiting.iter().find(is_refused)
@@ -154,7 +154,7 @@ impl Pipeline {
             && jobs.len() < JOBS_MAX
             && let Some((position, unit)) = self.waiting.pop_front()
         {
-            if layout.is_sharded && !unit.suits_shards(proxy.settings.splits_across_slots) {
+            if layout.is_sharded && !unit.suits_shards(proxy.settings.splitting) {
                 self.answer(position.own, CROSS_SLOT);
                 continue;
             }

@@ -35,13 +35,13 @@ pub(super) enum Accepted {
 
 /// Why a command that runs alone has failed.
 pub(super) enum Failure {
-    Said(Reply),
+    Reply(Reply),
     Call(Error),
 }
 
 impl From<Reply> for Failure {
     fn from(reply: Reply) -> Self {
-        Self::Said(reply)
+        Self::Reply(reply)
     }
 }
 
@@ -60,7 +60,7 @@ struct Transaction {
     /// None before `MULTI`.
     queued: Option<Vec<Command>>,
     /// A command was refused instead of being queued.
-    is_spoiled: bool,
+    is_aborted: bool,
     /// A command was refused because of a size limit that Redis does not have.
     is_over_limit: bool,
     bytes: usize,
@@ -148,20 +148,20 @@ impl<'a> Session<'a> {
             self.route(command)
         });
         let accepted = accepted.unwrap_or_else(|mut refusal| {
-            self.transaction.is_spoiled = self.transaction.queued.is_some();
-            self.transaction.is_over_limit |= self.transaction.is_spoiled && refusal == COMMAND_TOO_LARGE;
+            self.transaction.is_aborted = self.transaction.queued.is_some();
+            self.transaction.is_over_limit |= self.transaction.is_aborted && refusal == COMMAND_TOO_LARGE;
             if is_exec && let Reply::Error(why) = &refusal {
                 self.transaction = Transaction::default();
                 refusal = exec_abort(why);
             }
-            Accepted::Unit(Unit::Said(refusal))
+            Accepted::Unit(Unit::Reply(refusal))
         });
         (spec.map_or("", |spec| spec.name), accepted)
     }
 
     /// Returns an error if the command is refused, which spoils a transaction.
     fn route(&mut self, command: Command) -> Result<Accepted, Reply> {
-        let said = |reply| Ok(Accepted::Unit(Unit::Said(reply)));
+        let said = |reply| Ok(Accepted::Unit(Unit::Reply(reply)));
         let (bytes_max, transaction) = (self.command_bytes_max(), &mut self.transaction);
         match (command.name(), command.spec.action, &mut transaction.queued) {
             ("multi", _, Some(_)) => said(Reply::error("ERR MULTI calls can not be nested")),
@@ -200,7 +200,7 @@ impl<'a> Session<'a> {
     }
 
     fn execute(&mut self) -> Unit {
-        let Transaction { watched, is_unguarded, queued, is_spoiled, is_over_limit, .. } =
+        let Transaction { watched, is_unguarded, queued, is_aborted, is_over_limit, .. } =
             mem::take(&mut self.transaction);
         let began = Instant::now();
         // Redis would have run this transaction, so a library may never send its scripts again.
@@ -209,13 +209,13 @@ impl<'a> Session<'a> {
             new.take_while(|_| began.elapsed() < UNIT_TIME_MAX)
                 .for_each(|command| _ = scripts.load(&command[1]));
         }
-        if is_spoiled {
-            return Unit::Said(Reply::error("EXECABORT Transaction discarded because of previous errors."));
+        if is_aborted {
+            return Unit::Reply(Reply::error("EXECABORT Transaction discarded because of previous errors."));
         }
         if is_unguarded {
             // Only code that has watched a key looks for nil.
             let why = "EXECABORT Transaction discarded because a WATCH on this connection has failed: send it again";
-            return Unit::Said(if watched.is_empty() { Reply::error(why) } else { Reply::NullArray });
+            return Unit::Reply(if watched.is_empty() { Reply::error(why) } else { Reply::NullArray });
         }
         // Local commands touch no key. They are answered now, as the rest of the transaction may run several times.
         let mut room = LOCAL_BYTES_MAX;
@@ -223,14 +223,14 @@ impl<'a> Session<'a> {
             Action::Local => {
                 let (Ok(reply) | Err(reply)) = about::answer(self, &command);
                 room = room.checked_sub(command.weight() + reply.weight()).ok_or(LOCAL_TOO_LARGE)?;
-                Ok(Unit::Said(reply))
+                Ok(Unit::Reply(reply))
             }
             Action::Script if began.elapsed() > UNIT_TIME_MAX => Err(TRANSACTION_TOO_SLOW),
             _ => Ok(Unit::new(command, self.scripts())),
         });
-        units
-            .collect::<Result<_, _>>()
-            .map_or_else(Unit::Said, |units| Unit::Transaction((watched, units).into()))
+        units.collect::<Result<_, _>>().map_or_else(Unit::Reply, |units| {
+            Unit::Transaction(engine::Transaction { watched, units }.into())
+        })
     }
 
     /// Answers a command that is part of no group. `failure` is what its calls to the cluster end with, if that is known.

@@ -6,7 +6,7 @@ use quorate_client::shards::HOME;
 use quorate_protocol::shard::{Slots, slot_of};
 
 use crate::redis::commands::{Command, Keys};
-use crate::redis::engine::{Destination, Layout, Unit, Watched};
+use crate::redis::engine::{Destination, Layout, Transaction, Unit, Watched};
 use crate::redis::errors::is_outcome_unknown;
 use crate::redis::resp::Reply;
 
@@ -56,7 +56,7 @@ fn divide_beside(
         Unit::Transaction(transaction) => {
             let (mut parts, mut plans) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
             for (plan, pieces) in
-                transaction.1.into_iter().map(|unit| divide_beside(unit, destination_of, first))
+                transaction.units.into_iter().map(|unit| divide_beside(unit, destination_of, first))
             {
                 plan.destinations
                     .iter()
@@ -66,10 +66,8 @@ fn divide_beside(
             }
             let plan =
                 MergePlan { destinations: parts.keys().copied().collect(), kind: Kind::Transaction(plans) };
-            (
-                plan,
-                parts.into_values().map(|units| Unit::Transaction((Watched::new(), units).into())).collect(),
-            )
+            let part = |units| Unit::Transaction(Transaction { watched: Watched::new(), units }.into());
+            (plan, parts.into_values().map(part).collect())
         }
         whole => (MergePlan { destinations: vec![first], kind: Kind::Sum { writes: false } }, vec![whole]),
     }

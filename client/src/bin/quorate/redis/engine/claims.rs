@@ -39,7 +39,8 @@ pub(super) fn slots_of<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> Slots {
 impl Claims {
     /// Records a claim on the slots that `value` lists, or removes the claim if there is no value.
     pub(super) fn note(&self, id: Digits, value: Option<&[u8]>, lasts: Duration) {
-        let (mut all, now) = (self.all.borrow_mut(), Instant::now());
+        let mut all = self.all.borrow_mut();
+        let now = Instant::now();
         all.retain(|claim| claim.id != id && claim.until > now);
         let slots = value.and_then(|value| str::from_utf8(value).ok()?.parse().ok());
         all.extend(slots.map(|slots| Claim { id, slots, until: now + lasts }));
@@ -55,6 +56,7 @@ impl Claims {
 
     /// Waits for the present claims on any of these slots, or only for those before the caller's `own`.
     pub(super) async fn give_way(&self, slots: &Slots, own: Option<Digits>) {
+        // The order of the claims is known only once the watch has shown the caller's own.
         while own.is_some_and(|own| !self.has(own)) {
             self.changed.listen().await;
         }

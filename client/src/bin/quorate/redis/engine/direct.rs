@@ -7,7 +7,7 @@ use quorate_protocol::extension::{Expiry, WriteResult};
 use quorate_protocol::limits::{BATCH_MUTATIONS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::Unit;
-use super::group::{Answers, Group, GroupError};
+use super::group::{Answers, Group, GroupError, Sharding};
 use crate::redis::commands::{amount, is, plain_expiry};
 use crate::redis::errors::{NOT_AN_INTEGER, OVERFLOW, WRONG_TYPE};
 use crate::redis::resp::{Bytes, Reply};
@@ -29,7 +29,7 @@ pub(super) fn of(unit: &Unit) -> Option<Direct<'_>> {
         "incr" | "decr" | "incrby" | "decrby" => Direct::Add(&command[1], amount(command).ok()?),
         "expire" | "pexpire" | "expireat" | "pexpireat" if command.len() == 3 => {
             match plain_expiry(command).ok()? {
-                // A delete also works at the memory limit.
+                // The time is in the past, so the key goes. Unlike a new expiry, a delete also works at the memory limit.
                 Expiry::At(1) => Direct::Delete(&command[1..2]),
                 expiry => Direct::Retime(&command[1], expiry),
             }
@@ -44,7 +44,8 @@ pub(super) fn of(unit: &Unit) -> Option<Direct<'_>> {
 
 impl Direct<'_> {
     pub(super) async fn run(self, group: &Group<'_>) -> Result<Answers, GroupError> {
-        let (client, mut answers) = (&group.client(), Answers::default());
+        let client = &group.client();
+        let mut answers = Answers::default();
         let reply = match self {
             Self::Add(key, amount) => {
                 let (receipt, result) = internal::add(client, key, amount).await?;
@@ -57,17 +58,22 @@ impl Direct<'_> {
                 }
             }
             Self::Retime(key, expiry) => {
-                let written = group.write(vec![step(key, Action::Retime(expiry))], true).await?;
+                let written =
+                    group.write(vec![step(key, Action::Retime(expiry))], Sharding::Tolerated).await?;
                 existed(key, written, &mut answers).into()
             }
             Self::Replace(key, value) => {
                 let put = Action::Put { value: value.into(), kind: ValueKind::STRING, expiry: Expiry::Keep };
-                answers.written.push((key.clone(), group.write(vec![step(key, put)], true).await?.receipt));
+                answers.written.push((
+                    key.clone(),
+                    group.write(vec![step(key, put)], Sharding::Tolerated).await?.receipt,
+                ));
                 Reply::OK
             }
             Self::Delete(keys) if fit_one_write(keys) => {
-                let written =
-                    group.write(keys.iter().map(|key| step(key, Action::Delete)).collect(), true).await?;
+                let written = group
+                    .write(keys.iter().map(|key| step(key, Action::Delete)).collect(), Sharding::Tolerated)
+                    .await?;
                 existed(&keys[0], written, &mut answers).into()
             }
             Self::Delete(keys) => Box::pin(delete_in_parts(client, keys, &mut answers)).await?,

@@ -1,22 +1,20 @@
 //! One group: a read, a run on an overlay, and a write that holds only if nothing that was read has changed.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures_lite::future::yield_now;
 use quorate_client::internal::{self, Step};
 use quorate_client::{Client, Error, ErrorKind, Reason, Receipt, WriteResult, Written};
 use quorate_protocol::shard::slot_of;
 
+use super::runner::{OverLimit, RunResult, Runner};
+use super::snapshot::{self, Reading};
 use super::tickets::Ticket;
-use super::unit::{OverLimit, Runner};
-use super::{Destination, Job, Layout, UNITS_MAX, Unit, User, direct, snapshot};
+use super::{Destination, Job, Layout, Splitting, UNITS_MAX, Unit, User, direct};
 use crate::redis::commands::Keys;
 use crate::redis::errors::{REPLY_TOO_LARGE, TOO_MANY_READS, WRITE_TOO_LARGE};
-use crate::redis::overlay::{Missed, Overlay, Snapshot, Wanted};
+use crate::redis::overlay::{Missed, Need, Snapshot, Wanted};
 use crate::redis::resp::{Bytes, Reply};
-
-/// After this time no further unit joins a run, so that other connections get their turn.
-const RUN_TIME_MAX: Duration = Duration::from_millis(20);
 
 /// After this many reads of a group, `TIME` is frozen. A script that builds a key from it would otherwise never finish.
 const FRESH_TIMES_MAX: usize = 2;
@@ -31,26 +29,45 @@ pub(super) struct Answers {
     pub(super) written: Vec<(Bytes, Receipt)>,
 }
 
-/// Why a group has no answers. Only after [`Failed`](Self::Failed) may it have written.
+/// Another writer has changed a key between a group's read and its write.
+pub(super) struct Conflict {
+    pub(super) key: Bytes,
+}
+
+/// Why an attempt has no answers. Only after [`Failed`](Self::Failed) may it have written.
 pub(super) enum GroupError {
-    /// This key has changed since it was read.
-    Conflict(Bytes),
+    Conflict(Conflict),
     /// The keys may be at other destinations than the layout says.
     Misplaced,
-    /// The unit at this index has exceeded a limit. It gets this reply if it is the first of its group.
-    OverLimit(usize, Reply),
+    /// The unit at this index has exceeded a limit. It gets the reply if it is the first of its group.
+    OverLimit {
+        unit: usize,
+        reply: Reply,
+    },
     Failed(Error),
 }
 
-impl GroupError {
-    /// Whether the first of this many units is too large for one read or write.
-    fn is_first_unit_too_large(&self, units: usize) -> bool {
-        match self {
-            Self::OverLimit(0, reply) => *reply == WRITE_TOO_LARGE,
-            Self::Failed(error) => units == 1 && error.reason() == Reason::TooLarge,
-            _ => false,
-        }
-    }
+/// How a group has ended, after all its attempts.
+enum Ending {
+    Answered(Answers),
+    /// So many of the first units have shared the failed attempt. The later ones were not tried.
+    Failed {
+        units: usize,
+        error: Error,
+    },
+    Conflict(Conflict),
+    /// The jobs have to be planned again, with the new layout.
+    Misplaced,
+    /// The first unit has to be divided.
+    TooLarge,
+}
+
+/// Whether a write would still be right if the cluster had shards.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sharding {
+    Tolerated,
+    /// It is atomic across slots. So it goes as an ordinary batch, which the cluster refuses if it has shards after all.
+    Refused,
 }
 
 impl From<Error> for GroupError {
@@ -73,80 +90,106 @@ pub(super) async fn run_alone(user: &User, job: &mut Job) {
     }
 }
 
-/// Runs as many units of these jobs as fit into one group, in order. After a conflict, returns the key that has changed.
-pub(super) async fn run<'a>(user: &'a User, jobs: &mut [Job], ticket: Option<Ticket<'a>>) -> Option<Bytes> {
+/// Runs as many units of these jobs as fit into one group, in order, and puts the replies into the jobs.
+pub(super) async fn run<'a>(
+    user: &'a User,
+    jobs: &mut [Job],
+    ticket: Option<Ticket<'a>>,
+) -> Option<Conflict> {
     let counts = &user.common.counts;
     let layout = user.layout();
     let now = Instant::now();
-    jobs.iter_mut().filter(|job| job.deadline <= now).for_each(|job| job.fail(counts, 1, &Error::Deadline));
-    let mut jobs: Vec<_> = jobs
-        .iter_mut()
-        .filter(|job| job.replies.is_empty() && !job.is_too_large && job.layout == layout)
-        .collect();
+    for job in jobs.iter_mut().filter(|job| job.deadline <= now) {
+        job.fail(counts, 1, &Error::Deadline);
+    }
+    let is_open = |job: &&mut Job| job.replies.is_empty() && !job.is_too_large && job.layout == layout;
+    let mut jobs: Vec<_> = jobs.iter_mut().filter(is_open).collect();
+    // A lane may have jobs for other destinations. They wait for its next group.
     let destination = jobs.first()?.destination;
     jobs.retain(|job| job.destination == destination);
-    let mut group =
-        Group { user, layout, destination, deadline: jobs.iter().map(|job| job.deadline).min()?, ticket };
+    let deadline = jobs.iter().map(|job| job.deadline).min()?;
     let units: Vec<_> = jobs.iter().flat_map(|job| &job.units).take(UNITS_MAX).collect();
-    let (mut count, mut redirects) = (units.len(), 0);
-    let ended = loop {
-        match group.attempt(&units[..count]).await {
-            Ok(answers) => break Ok(answers),
-            Err(GroupError::Conflict(key)) => {
-                counts.conflicts.update(|count| count + 1);
-                jobs.iter_mut().for_each(|job| job.conflicts += 1);
-                return Some(key);
-            }
-            Err(GroupError::Misplaced) => return None,
-            Err(error)
-                if user.common.splits_across_slots
-                    && error.is_first_unit_too_large(count)
-                    && units[0].has_parts(group.layout.is_sharded) =>
-            {
-                jobs[0].is_too_large = true;
-                return None;
-            }
-            Err(GroupError::OverLimit(0, reply)) => {
-                break Ok(Answers { replies: vec![reply], ..Answers::default() });
-            }
-            Err(GroupError::OverLimit(at, _)) => count = at,
-            Err(GroupError::Failed(error)) if error.is_moved() => {
-                match Box::pin(group.find_owners(&units, redirects)).await {
-                    Ok(()) => redirects += 1,
-                    Err(error) => break Err(error),
-                }
-            }
-            // The group is too large, or a unit lacks a permission or memory. The others must not fail with it.
-            Err(GroupError::Failed(error)) if error.kind() == ErrorKind::Refused && count > 1 => count /= 2,
-            Err(GroupError::Failed(error)) => break Err(error),
-        }
-        yield_now().await;
-    };
-    match ended {
-        Ok(Answers { replies, written }) => {
+
+    let mut group = Group { user, layout, destination, deadline, ticket };
+    match group.run(&units).await {
+        Ending::Answered(Answers { replies, written }) => {
             counts.commits.update(|count| count + written.len() as u64);
             let mut replies = replies.into_iter();
             for job in jobs {
                 job.answer(&mut replies);
-                job.written.extend(written.iter().filter(|_| !job.replies.is_empty()).cloned());
+                if !job.replies.is_empty() {
+                    job.written.extend_from_slice(&written);
+                }
             }
         }
-        Err(error) => {
+        Ending::Failed { mut units, error } => {
             for job in jobs {
-                let own = job.units.len().min(count);
+                let own = job.units.len().min(units);
                 job.fail(counts, own, &error);
-                count -= own;
+                units -= own;
             }
         }
+        Ending::Conflict(conflict) => {
+            counts.conflicts.update(|count| count + 1);
+            jobs.iter_mut().for_each(|job| job.conflicts += 1);
+            return Some(conflict);
+        }
+        Ending::Misplaced => {}
+        Ending::TooLarge => jobs[0].is_too_large = true,
     }
     None
 }
 
-fn add_wanted_keys(wanted: &mut Wanted, more: impl IntoIterator<Item = (Bytes, bool)>) {
-    more.into_iter().for_each(|(key, needs_value)| *wanted.entry(key).or_default() |= needs_value);
+fn add_wanted_keys(wanted: &mut Wanted, more: impl IntoIterator<Item = (Bytes, Need)>) {
+    for (key, need) in more {
+        let known = wanted.entry(key).or_default();
+        *known = need.max(*known);
+    }
 }
 
-impl<'a> Group<'a> {
+impl Group<'_> {
+    /// Makes attempts with fewer and fewer of the first units, until one has a result.
+    async fn run(&mut self, all: &[&Unit]) -> Ending {
+        let mut units = all;
+        let mut redirects = 0;
+        loop {
+            match self.attempt(units).await {
+                Ok(answers) => return Ending::Answered(answers),
+                Err(GroupError::Conflict(conflict)) => return Ending::Conflict(conflict),
+                Err(GroupError::Misplaced) => return Ending::Misplaced,
+                Err(error) if self.needs_division(units, &error) => return Ending::TooLarge,
+                Err(GroupError::OverLimit { unit: 0, reply }) => {
+                    return Ending::Answered(Answers { replies: vec![reply], ..Answers::default() });
+                }
+                // The unit may only have lacked the room that the earlier ones took. It leads the next group.
+                Err(GroupError::OverLimit { unit, .. }) => units = &units[..unit],
+                Err(GroupError::Failed(error)) if error.is_moved() => {
+                    if let Err(error) = Box::pin(self.find_owners(all, redirects)).await {
+                        return Ending::Failed { units: units.len(), error };
+                    }
+                    redirects += 1;
+                }
+                // The group is too large, or a unit lacks a permission or memory. The others must not fail with it.
+                Err(GroupError::Failed(error)) if error.kind() == ErrorKind::Refused && units.len() > 1 => {
+                    units = &units[..units.len() / 2];
+                }
+                Err(GroupError::Failed(error)) => return Ending::Failed { units: units.len(), error },
+            }
+            yield_now().await;
+        }
+    }
+
+    /// Whether the first unit is too large for one read or write by itself, but may run in parts.
+    fn needs_division(&self, units: &[&Unit], error: &GroupError) -> bool {
+        let is_too_large = match error {
+            GroupError::OverLimit { unit: 0, reply } => *reply == WRITE_TOO_LARGE,
+            GroupError::Failed(error) => units.len() == 1 && error.reason() == Reason::TooLarge,
+            _ => false,
+        };
+        is_too_large && self.user.common.splitting == Splitting::Allowed && units[0].has_parts(&self.layout)
+    }
+
+    /// Reads and runs the units until no key is missed, and then writes their changes.
     async fn attempt(&mut self, mut units: &[&Unit]) -> Result<Answers, GroupError> {
         self.check_layout()?;
         if let [unit] = units
@@ -154,43 +197,51 @@ impl<'a> Group<'a> {
         {
             return write.run(self).await;
         }
-        let (mut needed, mut guessed) = (Wanted::with_capacity(units.len()), Wanted::new());
+        let mut needed = Wanted::with_capacity(units.len());
         add_wanted_keys(&mut needed, units.iter().flat_map(|unit| unit.keys_to_read()));
-        add_wanted_keys(
-            &mut guessed,
-            units.iter().flat_map(|unit| unit.keys_of_scripts()).map(|key| (key.clone(), true)),
-        );
+        // A script will probably read the values of the keys that it names.
+        let mut guessed = Wanted::new();
+        let of_scripts = units.iter().flat_map(|unit| unit.keys_of_scripts());
+        add_wanted_keys(&mut guessed, of_scripts.map(|key| (key.clone(), Need::Value)));
         let mut snapshot = Snapshot::default();
         let mut needs_read = !needed.is_empty();
         let mut reads = 0;
         loop {
             if needs_read {
-                let time_shown = snapshot.time_shown.or(snapshot.now).filter(|_| reads >= FRESH_TIMES_MAX);
+                let time_shown =
+                    if reads >= FRESH_TIMES_MAX { snapshot.time_shown.or(snapshot.now) } else { None };
                 snapshot = Snapshot { time_shown, ..self.read(units, &needed, &mut guessed).await? };
                 reads += 1;
                 // The client may have asked several shards, and so not at one moment.
                 self.check_layout()?;
             }
-            let mut runner = self.runner(&snapshot);
-            let (replies, limit, sound) = run_units(&mut runner, units);
-            units = &units[..replies.len() + usize::from(limit.is_some())];
-            match (runner.overlay.missed.take(), limit) {
-                (None, None) => return self.commit(&runner, units, replies).await,
-                (None, Some(OverLimit(reply))) => return Err(GroupError::OverLimit(replies.len(), reply)),
-                _ if reads >= PATIENT_READS
-                    && Instant::now() + self.user.client.deadline() / 4 > self.deadline =>
-                {
-                    return Err(GroupError::OverLimit(sound, TOO_MANY_READS));
-                }
-                _ if Instant::now() > self.deadline => return Err(Error::Deadline.into()),
-                (Some(Missed::Time), _) => {}
-                (Some(Missed::Keys { first, guesses }), _) => {
-                    add_wanted_keys(&mut needed, [first]);
-                    add_wanted_keys(&mut guessed, guesses);
-                }
+            let mut runner = Runner::new(self.user, &self.layout, &snapshot);
+            let RunResult { replies, over_limit, units_before_miss } = runner.run_all(units);
+            // Units that this run has not reached are left to the next group.
+            units = &units[..replies.len() + usize::from(over_limit.is_some())];
+            // After a miss, the run has used wrong data. So even a limit that it has exceeded does not count.
+            let Some(missed) = runner.overlay.missed.take() else {
+                return match over_limit {
+                    Some(OverLimit(reply)) => Err(GroupError::OverLimit { unit: replies.len(), reply }),
+                    None => self.commit(&runner, units, replies).await,
+                };
+            };
+            self.check_time_for_read(reads, units_before_miss)?;
+            if let Missed::Keys { first, guesses } = missed {
+                add_wanted_keys(&mut needed, [first]);
+                add_wanted_keys(&mut guessed, guesses);
             }
             needs_read = true;
         }
+    }
+
+    /// Fails if no time is left to read again for the unit at this index.
+    fn check_time_for_read(&self, reads: usize, unit: usize) -> Result<(), GroupError> {
+        let now = Instant::now();
+        if reads >= PATIENT_READS && now + self.user.client.deadline() / 4 > self.deadline {
+            return Err(GroupError::OverLimit { unit, reply: TOO_MANY_READS });
+        }
+        if now > self.deadline { Err(Error::Deadline.into()) } else { Ok(()) }
     }
 
     /// Reads the needed and the guessed keys. Guesses only save reads, so they are dropped if the cluster refuses them.
@@ -201,9 +252,10 @@ impl<'a> Group<'a> {
         guessed: &mut Wanted,
     ) -> Result<Snapshot, GroupError> {
         if !guessed.is_empty() {
-            add_wanted_keys(guessed, needed.iter().map(|(key, needs_value)| (key.clone(), *needs_value)));
-            match snapshot::read(self.user, &self.client(), guessed, false).await {
+            add_wanted_keys(guessed, needed.iter().map(|(key, need)| (key.clone(), *need)));
+            match snapshot::read(self.user, &self.client(), guessed, Reading::Atomic).await {
                 Ok(Some(snapshot)) => return Ok(snapshot),
+                // A refused group of several units is halved first, so that the others keep their guesses.
                 Err(error) if error.kind() != ErrorKind::Refused || units.len() > 1 => {
                     return Err(error.into());
                 }
@@ -211,29 +263,17 @@ impl<'a> Group<'a> {
             }
         }
         // `MGET` and `EXISTS` need not be atomic if they cannot be.
-        let may_split = matches!(units, [Unit::Command(command)] if command.spec.keys == Keys::All && !command.may_write());
-        snapshot::read(self.user, &self.client(), needed, may_split)
-            .await?
-            .ok_or(GroupError::OverLimit(0, REPLY_TOO_LARGE))
+        let reading = match units {
+            [Unit::Command(command)] if command.spec.keys == Keys::All && !command.may_write() => {
+                Reading::InPieces
+            }
+            _ => Reading::Atomic,
+        };
+        let snapshot = snapshot::read(self.user, &self.client(), needed, reading).await?;
+        snapshot.ok_or(GroupError::OverLimit { unit: 0, reply: REPLY_TOO_LARGE })
     }
 
-    fn runner<'s>(&self, snapshot: &'s Snapshot) -> Runner<'s>
-    where
-        'a: 's,
-    {
-        let user = self.user;
-        Runner {
-            overlay: Overlay::new(snapshot),
-            scripts: user.scripts.as_deref(),
-            counts: &user.common.counts,
-            room: user.common.counts.room(),
-            began: Instant::now(),
-            is_sharded: self.layout.is_sharded,
-            anchor: None,
-            has_left_slot: false,
-        }
-    }
-
+    /// Writes what a run has changed, on the condition that what it has looked at is still the same.
     async fn commit(
         &mut self,
         runner: &Runner<'_>,
@@ -242,47 +282,56 @@ impl<'a> Group<'a> {
     ) -> Result<Answers, GroupError> {
         let overlay = &runner.overlay;
         let (Some(steps), Some(key)) = (overlay.steps(), overlay.key_written()) else {
+            // Nothing has changed, so the group has taken effect at its read.
             return Ok(Answers { replies, ..Answers::default() });
         };
-        let splits = self.user.common.splits_across_slots;
-        let suits_shards = self.layout.is_sharded
-            || !runner.has_left_slot && units.iter().all(|unit| unit.suits_shards(splits));
+        let sharding = self.sharding(runner, units);
         // Dropping the ticket deletes it right after the write, so that both can share a sync.
         self.ticket = None;
-        let written = match (self.write(steps, suits_shards).await, units) {
-            // Keys that regions share may take no condition.
+        let written = match (self.write(steps, sharding).await, units) {
+            // Keys that regions share may take no condition. This unit needs none, but for the count of a `DEL`.
             (Err(GroupError::Failed(error)), [unit])
                 if error.reason() == Reason::Other && unit.only_sets_and_deletes() =>
             {
                 let steps =
                     overlay.steps().into_iter().flatten().map(|step| Step { condition: None, ..step });
-                self.write(steps.collect(), suits_shards).await?
+                self.write(steps.collect(), sharding).await?
             }
             (written, _) => written?,
         };
-        match written.result {
-            Some(WriteResult::ConditionFailed { mutation: step, .. }) => {
-                Err(GroupError::Conflict(overlay.key_of_step(step as usize).unwrap_or(key).clone()))
-            }
-            _ => Ok(Answers { replies, written: vec![(key.clone(), written.receipt)] }),
+        if let Some(WriteResult::ConditionFailed { mutation: step, .. }) = written.result {
+            let key = overlay.key_of_step(step as usize).unwrap_or(key).clone();
+            return Err(GroupError::Conflict(Conflict { key }));
+        }
+        Ok(Answers { replies, written: vec![(key.clone(), written.receipt)] })
+    }
+
+    fn sharding(&self, runner: &Runner<'_>, units: &[&Unit]) -> Sharding {
+        // If shards are known, the units that do not suit them were refused before.
+        let splitting = self.user.common.splitting;
+        match self.layout.is_sharded
+            || !runner.has_left_slot && units.iter().all(|unit| unit.suits_shards(splitting))
+        {
+            true => Sharding::Tolerated,
+            false => Sharding::Refused,
         }
     }
 
-    /// A write that does not suit shards goes as an ordinary batch. The cluster refuses that if it has shards after all.
     pub(super) async fn write(
         &self,
         steps: Vec<Step<'_>>,
-        suits_shards: bool,
+        sharding: Sharding,
     ) -> Result<Written, GroupError> {
-        let (user, client) = (self.user, self.client());
-        let shard = self
-            .destination
-            .shard()
-            .filter(|_| suits_shards && steps.len() > 1 && !self.layout.has_old_nodes);
+        let user = self.user;
+        let client = self.client();
+        // Only a write for one shard may span slots there. A single step needs no such request, and old nodes lack it.
+        let spans_slots = sharding == Sharding::Tolerated && steps.len() > 1 && !self.layout.has_old_nodes;
+        let shard = if spans_slots { self.destination.shard() } else { None };
         let written = match shard {
             Some(shard) => internal::write_in_shard(&client, steps, shard).await,
             None => internal::write_steps(&client, steps).await,
         };
+        // These two refusals show that the layout is wrong. Noting that changes it.
         match written.as_ref().map_err(Error::reason) {
             Err(Reason::AcrossSlots) if !self.layout.is_sharded => user.met_shards.set(Some(Instant::now())),
             Err(Reason::Unsupported) if shard.is_some() => user.met_old_nodes.set(Some(Instant::now())),
@@ -297,11 +346,12 @@ impl<'a> Group<'a> {
 
     /// Brings the map up to date after the shard has refused a write, as it lacks one of the slots.
     async fn find_owners(&self, units: &[&Unit], redirects: u32) -> Result<(), Error> {
-        let router = internal::router(&self.user.client);
-        let slot = units.iter().flat_map(|unit| unit.keys()).find_map(|key| slot_of(key));
+        // Another call has learned the new map already.
         if self.check_layout().is_err() {
             return Ok(());
         }
+        let router = internal::router(&self.user.client);
+        let slot = units.iter().flat_map(|unit| unit.keys()).find_map(|key| slot_of(key));
         router.find_owners(router.owner(slot), &slot.into_iter().collect(), redirects, self.deadline).await
     }
 
@@ -312,20 +362,4 @@ impl<'a> Group<'a> {
         client
             .with_deadline(self.deadline.saturating_duration_since(Instant::now()).max(client.deadline() / 4))
     }
-}
-
-/// Runs units until one goes over a limit, or the time of the run is over. Also counts those before the first miss.
-fn run_units(runner: &mut Runner<'_>, units: &[&Unit]) -> (Vec<Reply>, Option<OverLimit>, usize) {
-    let (mut replies, mut sound) = (Vec::with_capacity(units.len()), 0);
-    for unit in units {
-        if !replies.is_empty() && runner.began.elapsed() > RUN_TIME_MAX {
-            break;
-        }
-        match runner.run(unit) {
-            Ok(reply) => replies.push(reply),
-            Err(limit) => return (replies, Some(limit), sound),
-        }
-        sound += usize::from(runner.overlay.missed.is_none());
-    }
-    (replies, None, sound)
 }

@@ -14,14 +14,18 @@ use quorate_client::internal::join_all;
 use quorate_protocol::shard::Slots;
 
 use super::claims::slots_of;
+use super::group::Conflict;
 use super::mailbox::Mailbox;
-use super::tickets::{Ticket, patience};
+use super::tickets::{Motive, Ticket, patience};
 use super::user::User;
 use super::{Job, Unit, group};
 use crate::redis::resp::Bytes;
 
-/// After this many conflicts in a row, a lane asks the other proxies to take turns. After one more it claims its slots.
-const LOSSES_MAX: u32 = 2;
+/// A lane that keeps losing against other writers takes these measures, after so many conflicts in a row. It draws a
+/// ticket for the key, claims its slots, and at last lets its units run one by one.
+const LOSSES_FOR_TICKET: u32 = 2;
+const LOSSES_FOR_CLAIM: u32 = 3;
+const LOSSES_FOR_CUT: u32 = 4;
 
 /// The lanes of one user.
 #[derive(Default)]
@@ -36,6 +40,7 @@ struct Lane {
     number: u64,
     /// The waiting jobs, each with the mailbox that returns it to its connection.
     waiting: RefCell<Vec<(Job, Mailbox)>>,
+    /// The keys of the waiting jobs and of the running group. New jobs with one of them come to this lane.
     keys: RefCell<Vec<Bytes>>,
 }
 
@@ -57,14 +62,15 @@ impl Lanes {
         job.keys().filter_map(|key| of_keys.get(key)).min_by_key(|lane| lane.number).cloned()
     }
 
-    fn add_job(&self, lane: &Rc<Lane>, job: Job, back: Mailbox) {
+    fn add_job(&self, lane: &Rc<Lane>, job: Job, mailbox: Mailbox) {
         let mut of_keys = self.of_keys.borrow_mut();
         for key in job.keys() {
-            if !of_keys.insert(key.clone(), lane.clone()).is_some_and(|before| Rc::ptr_eq(&before, lane)) {
+            let holder = of_keys.insert(key.clone(), lane.clone());
+            if holder.is_none_or(|holder| !Rc::ptr_eq(&holder, lane)) {
                 lane.keys.borrow_mut().push(key.clone());
             }
         }
-        lane.waiting.borrow_mut().push((job, back));
+        lane.waiting.borrow_mut().push((job, mailbox));
     }
 
     fn release_keys(&self, lane: &Rc<Lane>) {
@@ -79,69 +85,122 @@ impl Lanes {
 
 /// Runs a job in the lane of its keys, which is opened if there is none.
 pub(super) async fn run(user: &Rc<User>, job: Job) -> Job {
-    let (lanes, back) = (&user.lanes, Mailbox::default());
-    let lane = lanes.oldest_lane_for(&job).unwrap_or_else(|| {
-        let lane = Rc::new(Lane { number: lanes.opened.replace(lanes.opened.get() + 1), ..Lane::default() });
-        user.common.executor.spawn(run_lane_until_empty(user.clone(), lane.clone())).detach();
-        lane
-    });
-    lanes.add_job(&lane, job, back.clone());
-    back.take().await
+    let lane = user.lanes.oldest_lane_for(&job).unwrap_or_else(|| open_lane(user));
+    let mailbox = Mailbox::default();
+    user.lanes.add_job(&lane, job, mailbox.clone());
+    mailbox.take().await
+}
+
+/// The lane has a task of its own, because it outlives the job that has opened it.
+fn open_lane(user: &Rc<User>) -> Rc<Lane> {
+    let number = user.lanes.opened.get();
+    user.lanes.opened.set(number + 1);
+    let lane = Rc::new(Lane { number, ..Lane::default() });
+    user.common.executor.spawn(run_lane_until_empty(user.clone(), lane.clone())).detach();
+    lane
 }
 
 /// Runs one group after the other, until no job waits.
 async fn run_lane_until_empty(user: Rc<User>, lane: Rc<Lane>) {
-    let mut lost = None::<Bytes>;
-    let mut losses = 0;
-    let mut claim = None::<(Ticket<'_>, Slots, Instant)>;
+    let mut contest = Contest { user: &user, lane: &lane, lost_key: None, losses: 0, claim: None };
     while !lane.waiting.borrow().is_empty() {
-        // A claim lasts while the lane loses, as the writes that were under way still come in between. Others
-        // heed it only for half of the time until the next, in case it never wins.
-        claim.take_if(|(_, slots, since)| {
-            !lost.iter().any(|key| slots.has_key(key)) || since.elapsed() > 2 * patience(&user)
-        });
-        let slots = || slots_of(&*lane.keys.borrow());
-        match &lost {
-            _ if claim.is_some() => {}
-            Some(key) if losses > LOSSES_MAX && lane.has_unit_of_several_keys() => {
-                let slots = slots().with(&slots_of([key]));
-                claim = Box::pin(user.tickets.claim(&user, key, &slots))
-                    .await
-                    .map(|ticket| (ticket, slots, Instant::now()));
-            }
-            _ if user.tickets.claims().cover_any(lane.keys.borrow().iter()) => {
-                Box::pin(user.tickets.claims().give_way(&slots(), None)).await
-            }
-            _ => {}
-        }
-        let has_lost = losses >= LOSSES_MAX;
-        let hot = user.tickets.hot(lane.keys.borrow().iter()).cloned();
-        let ticket = match lost.filter(|_| has_lost).or(hot) {
-            Some(key) if claim.is_none() => Box::pin(user.tickets.draw(&user, &key, has_lost)).await,
-            _ => None,
-        };
-        let (mut jobs, backs): (Vec<_>, Vec<_>) = lane.waiting.take().into_iter().unzip();
-        lost = group::run(&user, &mut jobs, ticket).await;
-        losses = if lost.is_some() { losses + 1 } else { 0 };
-        if let Some(key) = &lost {
-            // The competing writer ignores tickets. So the jobs are split, as most commands cannot conflict when alone.
-            if losses >= 2 * LOSSES_MAX {
-                jobs.iter_mut().for_each(|job| job.cut_at(key));
-            }
-            // Jobs that cannot conflict run alone, so that the conflicts of other jobs do not delay them.
-            let blind = jobs.iter_mut().filter(|job| job.is_blind());
-            join_all(blind.map(|job| group::run_alone(&user, job)).collect()).await;
-        }
-        user.lanes.release_keys(&lane);
-        let later = lane.waiting.take();
-        for (job, back) in jobs.into_iter().zip(backs).chain(later) {
-            if job.is_over(&user) {
-                back.put(job);
-            } else {
-                let older = user.lanes.oldest_lane_for(&job).filter(|other| other.number < lane.number);
-                user.lanes.add_job(older.as_ref().unwrap_or(&lane), job, back);
-            }
-        }
+        contest.settle_claims().await;
+        let ticket = contest.draw_ticket().await;
+        let (mut jobs, mailboxes): (Vec<_>, Vec<_>) = lane.waiting.take().into_iter().unzip();
+        let conflict = group::run(&user, &mut jobs, ticket).await;
+        contest.note(conflict, &mut jobs).await;
+        hand_back(&user, &lane, jobs.into_iter().zip(mailboxes));
+        // The connections that have their replies may send their next jobs in time for the next group.
         yield_now().await;
+    }
+}
+
+/// Returns the jobs that are over to their connections. The others wait again, ahead of those that came meanwhile.
+fn hand_back(user: &User, lane: &Rc<Lane>, jobs: impl Iterator<Item = (Job, Mailbox)>) {
+    // Otherwise a lane that is never empty would collect all keys that it has ever seen.
+    user.lanes.release_keys(lane);
+    for (job, mailbox) in jobs.chain(lane.waiting.take()) {
+        if job.is_over(user) {
+            mailbox.put(job);
+        } else {
+            let older = user.lanes.oldest_lane_for(&job).filter(|other| other.number < lane.number);
+            user.lanes.add_job(older.as_ref().unwrap_or(lane), job, mailbox);
+        }
+    }
+}
+
+/// How a lane fares against writers elsewhere, and what it does about that.
+struct Contest<'a> {
+    user: &'a User,
+    lane: &'a Lane,
+    /// The key at which the last group has met a conflict, if it has.
+    lost_key: Option<Bytes>,
+    /// The conflicts in a row.
+    losses: u32,
+    claim: Option<OwnClaim<'a>>,
+}
+
+/// Dropping this ends the claim.
+struct OwnClaim<'a> {
+    _ticket: Ticket<'a>,
+    slots: Slots,
+    since: Instant,
+}
+
+impl<'a> Contest<'a> {
+    /// Claims the lane's slots if it keeps losing, or else waits for the claims of other proxies.
+    async fn settle_claims(&mut self) {
+        let Self { user, lane, .. } = *self;
+        if let Some(claim) = &self.claim {
+            // A claim lasts while the lane loses in its slots, as writes that were under way still arrive. Others heed
+            // it for one `patience`. Renewing it only after two leaves them half of the time, in case it never wins.
+            let is_needed = self.lost_key.as_ref().is_some_and(|key| claim.slots.has_key(key));
+            if is_needed && claim.since.elapsed() <= 2 * patience(user) {
+                return;
+            }
+            self.claim = None;
+        }
+        // For units of one key, a ticket is enough.
+        if let Some(key) = &self.lost_key
+            && self.losses >= LOSSES_FOR_CLAIM
+            && lane.has_unit_of_several_keys()
+        {
+            let slots = slots_of(&*lane.keys.borrow()).with(&slots_of([key]));
+            let ticket = Box::pin(user.tickets.claim(user, key, &slots)).await;
+            self.claim = ticket.map(|ticket| OwnClaim { _ticket: ticket, slots, since: Instant::now() });
+        } else if user.tickets.claims().cover_any(lane.keys.borrow().iter()) {
+            let slots = slots_of(&*lane.keys.borrow());
+            Box::pin(user.tickets.claims().give_way(&slots, None)).await;
+        }
+    }
+
+    /// Queues with the other proxies, if this lane keeps losing at a key, or one of them does.
+    async fn draw_ticket(&self) -> Option<Ticket<'a>> {
+        // The others already wait for the claim.
+        if self.claim.is_some() {
+            return None;
+        }
+        let tickets = &self.user.tickets;
+        let (key, motive) = match &self.lost_key {
+            Some(key) if self.losses >= LOSSES_FOR_TICKET => (key.clone(), Motive::HasLost),
+            _ => (tickets.hot(self.lane.keys.borrow().iter())?.clone(), Motive::KeyIsHot),
+        };
+        Box::pin(tickets.draw(self.user, &key, motive)).await
+    }
+
+    /// Notes how a group has ended. After a conflict, runs those of its jobs that need not take the risk again.
+    async fn note(&mut self, conflict: Option<Conflict>, jobs: &mut [Job]) {
+        self.lost_key = conflict.map(|conflict| conflict.key);
+        let Some(key) = &self.lost_key else {
+            self.losses = 0;
+            return;
+        };
+        self.losses += 1;
+        // The competing writer ignores tickets. So the jobs are cut, as most commands cannot conflict when alone.
+        if self.losses >= LOSSES_FOR_CUT {
+            jobs.iter_mut().for_each(|job| job.cut_at(key));
+        }
+        let blind = jobs.iter_mut().filter(|job| job.is_blind());
+        join_all(blind.map(|job| group::run_alone(self.user, job)).collect()).await;
     }
 }

@@ -1,8 +1,50 @@
 //! Runs commands, transactions and scripts against the cluster.
 //!
-//! A connection hands over a [`Job`]: units for one shard, in order. The engine answers as many of the first as fit into
-//! one *group*. A group is one read, a run on an overlay, and one write with conditions. The jobs of several connections
-//! form a group in a *pool* if they cannot meet a conflict, and in a *lane* if they want the same key.
+//! The cluster knows no Redis commands. It can read many keys at one moment, and write a batch if conditions hold. So
+//! the engine works optimistically: it reads the keys, runs the commands on a copy, and writes the result on the
+//! condition that nothing that it has read has changed. If something has, it begins again.
+//!
+//! | term | meaning |
+//! |---|---|
+//! | [`Unit`] | What must be atomic: a command, a script, or a transaction from `MULTI` to `EXEC` |
+//! | [`Destination`] | Where one request can go: the cluster, or one of its shards |
+//! | [`Job`] | The next units of one connection for one destination, in order. A pipeline becomes a job |
+//! | group | The units, of one job or of several, that share one read and one write |
+//! | snapshot, overlay | What the read has found, and the copy of it that the commands change |
+//! | miss | A command needs a key that the snapshot lacks. The group reads again, with that key |
+//! | conflict | Another writer has changed a key between the read and the write. Nothing was written |
+//! | blind | A job that needs only a read or only a write, and so cannot meet a conflict |
+//! | pool | Joins the blind jobs of many connections into one group, to save requests |
+//! | lane | Lets the jobs that want the same key take turns, to save conflicts |
+//! | ticket, claim | The same between proxies: for one hot key, and for the slots of a large transaction |
+//!
+//! Only the conditions make a group atomic. Pools, lanes, tickets and claims save work, and may fail without harm.
+//!
+//! # An example
+//!
+//! A client sends this pipeline, while `a` is 5 and `next` holds the name `c`:
+//!
+//! ```text
+//! SET b 1                                                        unit 1
+//! MULTI, INCR a, GET b, EXEC                                     unit 2
+//! EVAL "return redis.call('INCR', redis.call('GET', 'next'))" 0  unit 3
+//! ```
+//!
+//! 1. The connection makes one job of the three units. The job reads and writes, so [`run`] puts it into a lane.
+//! 2. The lane forms a group, which reads `a` and `b`: the keys of the commands that read.
+//! 3. The units run on the overlay. The script misses `next`, so the run is thrown away, and the group reads again. In the
+//!    second run it misses `c`. The third run has all its keys.
+//! 4. One batch sets `b` to 1, `a` to 6 and `c` to 1. Its conditions are the revisions of `a` and `next`, and that `c` is
+//!    absent. `b` needs none, as it was overwritten before any command looked at it.
+//! 5. If the conditions hold, the client gets its replies. Otherwise the lane goes back to step 2, together with the jobs
+//!    that have arrived meanwhile.
+//!
+//! `WATCH` only adds keys to read, with the revisions that they must still have. A lone `INCR` or `DEL` needs no read, as
+//! the store can do it itself (`direct`).
+//!
+//! A group need not take a whole job. It ends early at a limit of size or time, and is halved if the cluster refuses it,
+//! until only the unit at fault fails. The job then returns to its connection with the first units answered, and the
+//! connection hands the rest over again.
 
 mod claims;
 mod direct;
@@ -11,6 +53,7 @@ mod lanes;
 mod layout;
 mod mailbox;
 mod pools;
+mod runner;
 mod snapshot;
 mod tickets;
 mod unit;
@@ -24,8 +67,10 @@ use quorate_client::{Error, ErrorKind, Receipt};
 use quorate_protocol::limits::BATCH_MUTATIONS_MAX;
 
 pub(super) use self::layout::{Destination, Layout};
+use self::pools::Access;
 pub(super) use self::snapshot::revisions;
-pub(super) use self::unit::{UNIT_TIME_MAX, Unit, Watched};
+pub(crate) use self::unit::Splitting;
+pub(super) use self::unit::{Transaction, UNIT_TIME_MAX, Unit, Watched};
 pub(super) use self::user::{Common, User};
 use super::counts::Counts;
 use super::resp::{Bytes, Reply};
@@ -88,14 +133,15 @@ impl Job {
     /// Answers the first `count` units with an error.
     fn fail(&mut self, counts: &Counts, count: usize, error: &Error) {
         for unit in self.units.drain(..count) {
+            // A unit that only reads has no unknown outcome, even if it has shared a group with a write.
             let is_certain = error.kind() == ErrorKind::OutcomeUnknown && !unit.may_write();
-            self.replies.push(match counts.failed(if is_certain { &Error::Deadline } else { error }) {
-                Reply::Error(text) if self.conflicts > 1 && error.kind() != ErrorKind::Refused => {
-                    Reply::error(format!(
-                        "{text}; it had {} conflicts with other writers of its keys",
-                        self.conflicts
-                    ))
-                }
+            let reply = counts.failed(if is_certain { &Error::Deadline } else { error });
+            let is_starved = self.conflicts > 1 && error.kind() != ErrorKind::Refused;
+            self.replies.push(match reply {
+                Reply::Error(text) if is_starved => Reply::error(format!(
+                    "{text}; it had {} conflicts with other writers of its keys",
+                    self.conflicts
+                )),
                 reply => reply,
             });
         }
@@ -128,25 +174,31 @@ impl Job {
     }
 }
 
-/// Answers at least the first unit of a job, unless the layout changes.
+/// Answers at least the first unit of a job, unless the layout changes or that unit has to be divided.
 pub(super) async fn run(user: &Rc<User>, mut job: Job) -> Job {
-    let writes = job.may_write();
-    if writes {
+    if job.may_write() {
         user.tickets.follow(user);
+        // Even a blind write waits for its turn at a contested key, as it would make the others there lose.
+        if !job.is_blind() || has_rivals(user, &job) {
+            job = lanes::run(user, job).await;
+            job.units.append(&mut job.deferred);
+            return job;
+        }
+        // The other blind writes are direct ones, which need a request of their own.
+        if job.only_overwrites() {
+            job = pools::run(user, job, Access::Write).await;
+        }
+    } else {
+        job = pools::run(user, job, Access::Read).await;
     }
-    let has_rivals = |job: &Job| {
-        user.lanes.have_key_of(job)
-            || user.tickets.hot(job.keys()).is_some()
-            || user.tickets.claims().cover_any(job.keys())
-    };
-    if writes && (!job.is_blind() || has_rivals(&job)) {
-        job = lanes::run(user, job).await;
-        job.units.append(&mut job.deferred);
-        return job;
-    }
-    if !writes || job.only_overwrites() {
-        job = pools::run(user, job, writes).await;
-    }
+    // This does nothing if the pool has answered the job.
     group::run_alone(user, &mut job).await;
     job
+}
+
+/// Whether other jobs, here or at another proxy, are known to compete for a key of this one.
+fn has_rivals(user: &User, job: &Job) -> bool {
+    user.lanes.have_key_of(job)
+        || user.tickets.hot(job.keys()).is_some()
+        || user.tickets.claims().cover_any(job.keys())
 }

@@ -15,9 +15,16 @@ use super::{Destination, Job, Unit, User, group};
 /// A job that would make a pool larger runs alone. Little would be saved, and small commands would wait for large ones.
 const POOL_BYTES_MAX: usize = 256 << 10;
 
-/// The open pools of one user, by their destination and whether they write.
+/// What the jobs of a pool do. Reads and writes stay apart, as a group with both could meet a conflict.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Access {
+    Read,
+    Write,
+}
+
+/// The open pools of one user.
 #[derive(Default)]
-pub(super) struct Pools(RefCell<BTreeMap<(Destination, bool), Pool>>);
+pub(super) struct Pools(RefCell<BTreeMap<(Destination, Access), Pool>>);
 
 struct Pool {
     /// The jobs after the first, each with the mailbox that returns it to its connection.
@@ -25,39 +32,56 @@ struct Pool {
     bytes: usize,
 }
 
+/// What has become of a job that wanted to share a group.
+enum Admission {
+    /// The job is the first of a new pool, and its connection has to run that.
+    Opened(Job),
+    Joined(Mailbox),
+    TooLarge(Job),
+}
+
+impl Pools {
+    fn admit(&self, job: Job, access: Access) -> Admission {
+        let bytes = job.units.iter().map(Unit::weight).sum();
+        match self.0.borrow_mut().entry((job.destination, access)) {
+            Entry::Vacant(vacant) => {
+                vacant.insert(Pool { joined: Vec::new(), bytes });
+                Admission::Opened(job)
+            }
+            Entry::Occupied(pool) if pool.get().bytes + bytes > POOL_BYTES_MAX => Admission::TooLarge(job),
+            Entry::Occupied(pool) => {
+                let pool = pool.into_mut();
+                let mailbox = Mailbox::default();
+                pool.bytes += bytes;
+                pool.joined.push((job, mailbox.clone()));
+                Admission::Joined(mailbox)
+            }
+        }
+    }
+}
+
 /// Tries to run a job in one group with the jobs of other connections. The job may come back unanswered.
-pub(super) async fn run(user: &User, job: Job, writes: bool) -> Job {
+pub(super) async fn run(user: &User, job: Job, access: Access) -> Job {
     // A script may take long, or need further reads.
     if job.units.iter().flat_map(Unit::commands).any(|command| command.is_script()) {
         return job;
     }
-    let (name, bytes) = ((job.destination, writes), job.units.iter().map(Unit::weight).sum());
-    let joined = match user.pools.0.borrow_mut().entry(name) {
-        Entry::Vacant(vacant) => {
-            vacant.insert(Pool { joined: Vec::new(), bytes });
-            Err(job)
-        }
-        Entry::Occupied(pool) if pool.get().bytes + bytes > POOL_BYTES_MAX => return job,
-        Entry::Occupied(pool) => {
-            let (pool, back) = (pool.into_mut(), Mailbox::default());
-            pool.bytes += bytes;
-            pool.joined.push((job, back.clone()));
-            Ok(back)
-        }
-    };
-    match joined {
-        Ok(back) => back.take().await,
-        Err(first) => Box::pin(close_and_run_pool(user, first, name)).await,
+    match user.pools.admit(job, access) {
+        // The box keeps this future small for the many jobs that only join.
+        Admission::Opened(first) => Box::pin(close_and_run_pool(user, first, access)).await,
+        Admission::Joined(mailbox) => mailbox.take().await,
+        Admission::TooLarge(job) => job,
     }
 }
 
-/// The connection that has opened a pool runs its group.
-async fn close_and_run_pool(user: &User, first: Job, name: (Destination, bool)) -> Job {
+async fn close_and_run_pool(user: &User, first: Job, access: Access) -> Job {
+    // The other connections that are ready get their turn now, and join.
     yield_now().await;
-    let pool = user.pools.0.borrow_mut().remove(&name).expect("only this closes the pool");
-    let (mut jobs, backs): (Vec<_>, Vec<_>) = pool.joined.into_iter().unzip();
+    let pool =
+        user.pools.0.borrow_mut().remove(&(first.destination, access)).expect("only this closes the pool");
+    let (mut jobs, mailboxes): (Vec<_>, Vec<_>) = pool.joined.into_iter().unzip();
     jobs.insert(0, first);
     group::run(user, &mut jobs, None).await;
-    jobs.drain(1..).zip(backs).for_each(|(job, back)| back.put(job));
+    jobs.drain(1..).zip(mailboxes).for_each(|(job, mailbox)| mailbox.put(job));
     jobs.remove(0)
 }

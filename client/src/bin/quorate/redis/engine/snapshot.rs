@@ -7,11 +7,18 @@ use quorate_client::{Client, Data, Entry, Error, ErrorKind, Index, Reason, inter
 use quorate_protocol::extension::{Expiry, Timestamp};
 
 use super::user::User;
-use crate::redis::overlay::{Snapshot, Stored, Wanted};
+use crate::redis::overlay::{Need, Snapshot, Stored, Wanted};
 use crate::redis::resp::Bytes;
 
-/// Reads keys at one index. With `may_split` it reads them in pieces if they are too much for one read, and returns none if
-/// their values do not fit into the room of a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reading {
+    /// All keys are read at one moment.
+    Atomic,
+    /// The keys are read in pieces if they are too much for one request.
+    InPieces,
+}
+
+/// Reads the keys of a group. Returns none if they were read in pieces, and do not fit into the room of a connection.
 ///
 /// A request has all values or none, so this may make two at once. The one without values says what the keys are, and the
 /// other only adds the values of those revisions. If a write comes between them, a third takes everything.
@@ -19,24 +26,26 @@ pub(super) async fn read(
     user: &User,
     client: &Client,
     wanted: &Wanted,
-    may_split: bool,
+    reading: Reading,
 ) -> Result<Option<Snapshot>, Error> {
     let keys: Vec<_> = wanted.keys().collect();
-    let valued: Vec<_> = wanted.iter().filter_map(|(key, needs_value)| needs_value.then_some(key)).collect();
-    let read = |keys, values| read_alike(user, client, keys, values, may_split);
+    let valued: Vec<_> =
+        wanted.iter().filter_map(|(key, need)| (*need == Need::Value).then_some(key)).collect();
+    let read = |keys, need| read_alike(user, client, keys, need, reading);
     if valued.is_empty() || valued.len() == keys.len() {
-        return read(&keys, !valued.is_empty()).await;
+        return read(&keys, if valued.is_empty() { Need::Metadata } else { Need::Value }).await;
     }
     let revision = |stored: &Option<Stored>| stored.as_ref().map(|stored| stored.revision);
     let until = Instant::now() + client.deadline();
     while Instant::now() < until {
-        if let (Some(mut all), Some(some)) = try_zip(read(&keys, false), read(&valued, true)).await?
+        if let (Some(mut all), Some(some)) =
+            try_zip(read(&keys, Need::Metadata), read(&valued, Need::Value)).await?
             && some.keys.iter().all(|(key, stored)| revision(stored) == revision(&all.keys[key]))
         {
             all.keys.extend(some.keys);
             return Ok(Some(all));
         }
-        match read(&keys, true).await {
+        match read(&keys, Need::Value).await {
             // Values that nothing needs must not make a command fail.
             Err(error) if error.reason() == Reason::TooLarge => {}
             read => return read,
@@ -45,13 +54,16 @@ pub(super) async fn read(
     Err(Error::Deadline)
 }
 
+/// Reads keys that all have the same need.
 async fn read_alike(
     user: &User,
     client: &Client,
     keys: &[&Bytes],
-    values: bool,
-    may_split: bool,
+    need: Need,
+    reading: Reading,
 ) -> Result<Option<Snapshot>, Error> {
+    let values = need == Need::Value;
+    let may_split = reading == Reading::InPieces;
     let wanted: Vec<Data<'_>> = keys.iter().copied().map(Data::from).collect();
     let mut found = Vec::new();
     let mut piece = wanted.len();

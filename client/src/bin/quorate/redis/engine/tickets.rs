@@ -76,6 +76,7 @@ pub(super) struct Tickets {
     follower: RefCell<Option<Task<()>>>,
 }
 
+/// What the watch has shown of the tickets of all proxies.
 #[derive(Default)]
 struct Board {
     /// The queue of tickets for each hot key, by the key's digest.
@@ -91,6 +92,15 @@ struct Queue {
     changed: Event,
 }
 
+/// Why a lane draws a ticket.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Motive {
+    /// The lane keeps losing. Its ticket makes the key hot for all proxies.
+    HasLost,
+    /// The lane only takes its turn. Its ticket does not keep the key hot, so the queue ends with the conflicts.
+    KeyIsHot,
+}
+
 /// A place in a queue, until this is dropped.
 pub(super) struct Ticket<'a> {
     user: &'a User,
@@ -99,7 +109,8 @@ pub(super) struct Ticket<'a> {
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        let (client, key) = (self.user.client.clone(), std::mem::take(&mut self.key));
+        let client = self.user.client.clone();
+        let key = std::mem::take(&mut self.key);
         self.user.common.executor.spawn(async move { _ = client.delete(key).await }).detach();
     }
 }
@@ -121,6 +132,7 @@ impl Tickets {
             return None;
         }
         let now = Instant::now();
+        // Without queues, the usual job need not hash its keys.
         if queues.values().all(|queue| queue.is_unused(now)) {
             queues.clear();
         }
@@ -132,8 +144,9 @@ impl Tickets {
     }
 
     /// Draws a ticket for a key, and waits until it is the first.
-    pub(super) async fn draw<'a>(&self, user: &'a User, hot: &[u8], has_lost: bool) -> Option<Ticket<'a>> {
-        let (name, value) = (digest(hot), if has_lost { "lost" } else { "" });
+    pub(super) async fn draw<'a>(&self, user: &'a User, hot: &[u8], motive: Motive) -> Option<Ticket<'a>> {
+        let name = digest(hot);
+        let value = if motive == Motive::HasLost { "lost" } else { "" };
         self.enqueue(user, hot, name, value, async |own| self.board.wait(name, own).await).await
     }
 
@@ -145,6 +158,8 @@ impl Tickets {
         .await
     }
 
+    /// Writes a ticket, and waits for its turn, but not beyond the [`patience`]. Returns none while the cluster refuses
+    /// this user's tickets.
     async fn enqueue<'a>(
         &self,
         user: &'a User,
@@ -159,7 +174,9 @@ impl Tickets {
             }
             return None;
         }
-        let (own, tag) = (digits(fastrand::u64(..)), format!("{{{}}}", TAGS[slot_index(hot)]));
+        let own = digits(fastrand::u64(..));
+        // In the slot of the hot key, the ticket is in the same shard, and fails only together with it.
+        let tag = format!("{{{}}}", TAGS[slot_index(hot)]);
         let ticket = Ticket { user, key: [PREFIX, tag.as_bytes(), &name, &own].concat() };
         user.common.counts.tickets.update(|count| count + 1);
         let wait = async {
@@ -220,6 +237,7 @@ impl Board {
                 Err(error) if error.kind() == ErrorKind::Retryable => {
                     _ = Timer::after(QUEUE_HEAD_TIME_MAX).await
                 }
+                // The next write starts a new watch.
                 Err(error) if error.reason() == Reason::HistoryLost => return,
                 Err(error) => return self.note_refusal(error.reason()),
             }
@@ -231,7 +249,8 @@ impl Board {
         if name == CLAIM {
             return self.claims.note(ticket, value.as_deref(), patience);
         }
-        let (mut queues, now) = (self.queues.borrow_mut(), Instant::now());
+        let mut queues = self.queues.borrow_mut();
+        let now = Instant::now();
         if !queues.contains_key(&name) {
             queues.retain(|_, queue| !queue.is_unused(now));
             if queues.len() >= QUEUES_MAX {
@@ -253,7 +272,8 @@ impl Board {
         let shown_by = Instant::now() + QUEUE_HEAD_TIME_MAX;
         loop {
             let (changed, until) = {
-                let (mut queues, now) = (self.queues.borrow_mut(), Instant::now());
+                let mut queues = self.queues.borrow_mut();
+                let now = Instant::now();
                 let queue = queues.entry(name).or_insert_with(Queue::new);
                 let until = match queue.tickets.iter().position(|ticket| *ticket == own) {
                     Some(0) => return,

@@ -8,11 +8,11 @@ use quorate_client::{Client, Driver, internal};
 use quorate_protocol::shard::{Map, Request, slot_of};
 use smol::LocalExecutor;
 
-use super::Unit;
 use super::lanes::Lanes;
 use super::layout::Layout;
 use super::pools::Pools;
 use super::tickets::Tickets;
+use super::{Splitting, Unit};
 use crate::redis::counts::Counts;
 use crate::redis::cursors::Cursors;
 use crate::redis::keyspace_stats::KeyspaceStats;
@@ -33,7 +33,7 @@ pub(in crate::redis) struct Common {
     pub(in crate::redis) executor: Rc<LocalExecutor<'static>>,
     pub(in crate::redis) counts: Rc<Counts>,
     pub(in crate::redis) runs_scripts: bool,
-    pub(in crate::redis) splits_across_slots: bool,
+    pub(in crate::redis) splitting: Splitting,
 }
 
 pub(in crate::redis) struct User {
