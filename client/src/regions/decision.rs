@@ -1,14 +1,13 @@
-//! Decides from the reports of all clusters how regions are added or removed, or refuses. All of it is pure.
+//! [`Plan`]: a change of the regions, and how one is made for adding regions. [`removal`](super::removal) makes the
+//! other. All of it is pure.
 
 use std::time::Duration;
 
 use quorate_protocol::extension::Timestamp;
-use quorate_protocol::health::ProblemKind;
-use quorate_protocol::reason::Reason;
-use quorate_protocol::region::{Occupant, Position, REGIONS_MAX, Report, Roster, Stage, State, Step, Survey};
+use quorate_protocol::region::{Occupant, Position, REGIONS_MAX, Report, Roster, Stage, State, Step};
 
 use super::ClusterIndex;
-use crate::model::error::{Error, ErrorKind};
+use crate::model::error::Error;
 
 /// The name and the addresses of the cluster at one index.
 pub type Named = (String, Vec<String>);
@@ -37,7 +36,8 @@ pub struct Drain {
     pub from: ClusterIndex,
     /// The remaining regions that answer. They pass the last writes and the new membership on to those that do not.
     pub to: Vec<ClusterIndex>,
-    pub(super) own: Occupant,
+    /// The region that leaves, as the others know it.
+    pub(super) occupant: Occupant,
     /// The position of the leaving region's last change when the plan was made.
     pub(super) last: Position,
 }
@@ -53,117 +53,30 @@ pub struct Loss {
 }
 
 impl Plan {
-    /// See [`add`](super::add).
+    /// See [`add`](super::add). `reports` has the report of each cluster, in the order of `clusters`.
     pub(crate) fn to_add(
         clusters: &[Named],
         reports: &[Report],
         empty: Option<Roster>,
     ) -> Result<Self, Error> {
-        let (mut roster, is_new) = match (merged(reports.iter())?, empty) {
-            (Some(known), Some(asked)) if known.prefix != asked.prefix => {
-                let prefix = String::from_utf8_lossy(&known.prefix);
-                return refuse(format!("the regions share {prefix:?}, and that cannot change"));
-            }
-            (Some(known), _) => (known, false),
-            (None, Some(empty)) => (empty, true),
-            (None, None) => {
-                return refuse("none of these is a region yet: say with --prefix which keys they share");
-            }
-        };
-        let mut seats: Vec<_> =
-            assign_member_slots(&mut roster, clusters, reports)?.into_iter().enumerate().collect();
-        // Existing regions come first: all must keep tombstones for a new region before it can get a page (R38).
-        seats.sort_by_key(|(at, _)| state(&reports[*at]).is_none());
-        let is_first = |at| is_new && at == 0;
-        let join = |(at, own): (ClusterIndex, Occupant)| {
-            (at, Step::Join { roster: roster.clone(), own: own.seat, is_first: is_first(at) })
-        };
-        let copies = |at: &ClusterIndex| {
-            state(&reports[*at]).map_or(!is_first(*at), |state| state.stage == Stage::Copying)
-        };
-        Ok(Self {
-            clusters: clusters.into(),
-            steps: seats.into_iter().map(join).collect(),
-            copying: (0..clusters.len()).filter(copies).collect(),
-            ..Self::default()
-        })
-    }
+        let known = merged(reports.iter())?;
+        // If there are no regions yet, the first cluster founds them. It has nothing to copy.
+        let founder = known.is_none().then_some(0);
+        let mut roster = roster_to_extend(known, empty)?;
+        let occupants = assign_seats(&mut roster, clusters, reports)?;
 
-    /// See [`remove`](super::remove).
-    pub(crate) fn to_remove(
-        clusters: &[Named],
-        surveys: Vec<Result<Survey, Error>>,
-        (leaving, is_forced): (ClusterIndex, bool),
-    ) -> Result<Self, Error> {
-        let (name, mut plan) = (&clusters[leaving].0, Self { clusters: clusters.into(), ..Self::default() });
-        let mut reports: Vec<_> =
-            surveys.iter().map(|survey| survey.clone().map(|answer| answer.report)).collect();
-        let is_earlier_copy = |at: &ClusterIndex| {
-            surveys[*at]
-                .iter()
-                .flat_map(|survey| &survey.problems)
-                .any(|problem| problem.kind == ProblemKind::RegionEarlierCopy)
-        };
-        // Old addresses may lead to another region, or to a cluster that shares keys with others by now.
-        let id = reports.iter().flatten().find_map(state).map(|state| state.roster.id);
-        for ((name, _), report) in clusters.iter().zip(&mut reports) {
-            let is_other = |state: &mut State| {
-                Some(state.roster.id) != id || seat_of(&state.roster, name) != Some(state.own)
-            };
-            report.iter_mut().for_each(|report| _ = report.state.take_if(is_other));
-        }
-        let Some(mut roster) = merged(reports.iter().flatten())? else {
-            return reports.into_iter().try_for_each(|report| report.map(drop)).map(|()| plan);
-        };
-        let state_at = |at: ClusterIndex| reports[at].as_ref().ok().and_then(state);
-        let others: Vec<_> =
-            (0..clusters.len()).filter(|at| *at != leaving && state_at(*at).is_some()).collect();
-        let copies = |at: &ClusterIndex| state_at(*at).is_some_and(|state| state.stage == Stage::Copying);
-        // A region that has missed its removal may have the name of its successor, which must stay.
-        if let Some(own) =
-            seat_of(&roster, name).filter(|own| state_at(leaving).is_none_or(|state| state.own == *own))
-        {
-            let has_seat =
-                |report: &Report| roster.find(report.cluster).is_some_and(|(occupant, _)| occupant == own);
-            match (&reports[leaving], state_at(leaving)) {
-                _ if others.is_empty() && roster.regions().count() > 1 => {
-                    return refuse(
-                        "no other region can be reached: remove those that are gone for good first",
-                    );
-                }
-                (_, Some(_)) if is_forced && is_earlier_copy(&leaving) => {
-                    plan.loss = Some(Loss::of(own, &reports))
-                }
-                (_, Some(_)) if !copies(&leaving) && !others.is_empty() && others.iter().all(copies) => {
-                    let new = &clusters[others[0]].0;
-                    return refuse(format!(
-                        "{new} is still being added: complete that, or remove {new} first"
-                    ));
-                }
-                (_, Some(state)) => {
-                    if let Some(at) = [leaving].iter().chain(&others).copied().find(is_earlier_copy) {
-                        let name = plan.name(at);
-                        return refuse(format!(
-                            "the data of {name} is an earlier copy: remove {name} with --force"
-                        ));
-                    }
-                    plan.drain = Some(Drain { from: leaving, to: others.clone(), own, last: state.last })
-                }
-                // The leaving cluster has never joined, and so has no writes.
-                (Ok(report), _) if has_seat(report) && Loss::of(own, &reports).within.is_none() => {}
-                (Err(error), _) if !is_forced || error.kind() == ErrorKind::Refused => {
-                    return Err(not_removed(name, error.clone()));
-                }
-                (report, _) => {
-                    (plan.loss, plan.is_unanswered) = (Some(Loss::of(own, &reports)), report.is_err())
-                }
+        let mut plan = Self { clusters: clusters.into(), ..Self::default() };
+        for (at, (occupant, report)) in occupants.iter().zip(reports).enumerate() {
+            let is_first = founder == Some(at);
+            plan.steps.push((at, Step::Join { roster: roster.clone(), own: occupant.seat, is_first }));
+            // A region that is still copying was left so by an interrupted command.
+            if state(report).map_or(!is_first, |state| state.stage == Stage::Copying) {
+                plan.copying.push(at);
             }
-            roster.remove(own);
         }
-        // The leaving region is told last. So the other regions have freed its member slot before it can be added
-        // again.
-        let told = others.into_iter().chain(state_at(leaving).map(|_| leaving));
-        Ok(Self { steps: told.map(|at| (at, Step::Learn(roster.clone()))).collect(), ..plan })
+        // Existing regions come first: all must keep tombstones for a new region before it can get a page (R38).
+        plan.steps.sort_by_key(|(at, _)| state(&reports[*at]).is_none());
+        Ok(plan)
     }
 
     /// The name of the cluster at an index.
@@ -172,51 +85,48 @@ impl Plan {
     }
 }
 
-impl Loss {
-    fn of(region: Occupant, reports: &[Result<Report, Error>]) -> Self {
-        let lag = |report: &Report| {
-            let since = state(report)?.peer(region)?.caught_up_at?;
-            Some((Duration::from_millis(report.now.checked_sub(since)?), since))
-        };
-        let (within, since) = reports.iter().flatten().filter_map(lag).min().unzip();
-        Self { since, within }
+/// Returns the roster of the existing regions, or else the empty one that the operator has described.
+fn roster_to_extend(known: Option<Roster>, empty: Option<Roster>) -> Result<Roster, Error> {
+    match (known, empty) {
+        (Some(known), Some(asked)) if known.prefix != asked.prefix => {
+            let prefix = String::from_utf8_lossy(&known.prefix);
+            refuse(format!("the regions share {prefix:?}, and that cannot change"))
+        }
+        (Some(roster), _) | (None, Some(roster)) => Ok(roster),
+        (None, None) => refuse("none of these is a region yet: say with --prefix which keys they share"),
     }
 }
 
-/// Gives each cluster a member slot in `roster`, unless it has one.
-fn assign_member_slots(
-    roster: &mut Roster,
-    clusters: &[Named],
-    reports: &[Report],
-) -> Result<Vec<Occupant>, Error> {
-    let is_present = |cluster| reports.iter().any(|report| report.cluster.0 == cluster);
-    if let Some((_, absent)) = roster.regions().find(|(_, region)| !is_present(region.cluster)) {
+/// Gives each cluster a seat in `roster`, unless it has one. Returns the occupants in the order of the clusters.
+fn assign_seats(roster: &mut Roster, clusters: &[Named], reports: &[Report]) -> Result<Vec<Occupant>, Error> {
+    // The clusters include all regions. So if one is missing, its addresses lead to another cluster by now.
+    let has_answered = |cluster| reports.iter().any(|report| report.cluster.0 == cluster);
+    if let Some((_, absent)) = roster.regions().find(|(_, region)| !has_answered(region.cluster)) {
         let name = &absent.name;
         return refuse(format!(
             "another cluster is in the place of {name}: run 'quorate regions remove {name}'"
         ));
     }
-    let mut seats = Vec::new();
+    let mut occupants = Vec::new();
     for (at, ((name, addresses), report)) in clusters.iter().zip(reports).enumerate() {
-        if let Some((_, region)) = roster.find(report.cluster).filter(|(_, region)| region.name != *name) {
+        if let Some((_, region)) = roster.find(report.cluster)
+            && region.name != *name
+        {
             return refuse(format!("the addresses of {name} lead to region {}", region.name));
         }
-        let Some(own) = roster.add(report.cluster, name, addresses) else {
+        let Some(occupant) = roster.add(report.cluster, name, addresses) else {
             return refuse(format!("there can be at most {REGIONS_MAX} regions: remove one first"));
         };
-        // A cluster that has left must not get its old member slot again, as other regions still store positions for
-        // it.
-        let mut peers = reports.iter().filter_map(|other| state(other)?.peer(own));
-        let has_left = state(report).is_none() && peers.any(|peer| peer.merged > 0);
-        if has_left || state(report).is_some_and(|state| state.stage == Stage::Closed || state.own != own) {
+        if is_half_removed(report, occupant, reports) {
             return refuse(format!(
                 "{name} is being removed: complete that with 'quorate --servers {} regions remove {name}'",
                 addresses.join(",")
             ));
-        } else if clusters[..at].iter().any(|(other, _)| other == name) {
+        }
+        if clusters[..at].iter().any(|(other, _)| other == name) {
             return refuse(format!("{name} is named twice, or another cluster has that name already"));
         }
-        seats.push(own);
+        occupants.push(occupant);
     }
     if !roster.is_valid() {
         return refuse(
@@ -224,7 +134,17 @@ fn assign_member_slots(
              most 256 bytes",
         );
     }
-    Ok(seats)
+    Ok(occupants)
+}
+
+/// Whether a cluster and the others disagree about its removal. `occupant` is what the merged roster makes of it.
+fn is_half_removed(report: &Report, occupant: Occupant, all: &[Report]) -> bool {
+    match state(report) {
+        Some(state) => state.stage == Stage::Closed || state.own != occupant,
+        // It has left, but others still hold a position for it. It would number its changes from 1 again, and they
+        // would skip all up to that position.
+        None => all.iter().filter_map(|other| state(other)?.peer(occupant)).any(|peer| peer.merged > 0),
+    }
 }
 
 /// The region state in a report; none if the cluster is no region, or knows that it has left.
@@ -246,22 +166,7 @@ pub(crate) fn merged<'a>(reports: impl Iterator<Item = &'a Report>) -> Result<Op
 }
 
 pub(crate) fn seat_of(roster: &Roster, name: &str) -> Option<Occupant> {
-    roster.regions().find(|(_, region)| region.name == name).map(|(own, _)| own)
-}
-
-/// The refusal to remove a region that has failed with this error.
-pub(crate) fn not_removed(name: &str, error: Error) -> Error {
-    let advice = match error.reason() {
-        Reason::Tls | Reason::Unauthenticated => {
-            format!("give its CA and access token with --credentials; or {}", how_to_give_up(name))
-        }
-        _ => how_to_give_up(name),
-    };
-    error.of_region(name).advised(&advice)
-}
-
-pub(super) fn how_to_give_up(name: &str) -> String {
-    format!("to give up the writes that {name} has not sent, use --force while its nodes are down")
+    roster.regions().find(|(_, region)| region.name == name).map(|(occupant, _)| occupant)
 }
 
 pub(crate) fn refuse<T>(why: impl std::fmt::Display) -> Result<T, Error> {

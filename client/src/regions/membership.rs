@@ -3,7 +3,6 @@
 //! So a refusal has changed no roster and no stage. Each function can be dropped at any time, and be called again.
 
 use std::future::poll_fn;
-use std::mem::replace;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
@@ -13,7 +12,8 @@ use futures_lite::future::or;
 use quorate_protocol::region::{Answer, Position, Request, Roster, SKEW_MS_MAX, Stage, Step, Survey};
 use quorate_protocol::response::Refusal;
 
-use super::decision::{Drain, Loss, Named, Plan, how_to_give_up, refuse};
+use super::decision::{Drain, Loss, Named, Plan, refuse};
+use super::removal::{Removal, how_to_give_up};
 use super::replicator::{self, PATIENCE, ReplicationError};
 use super::{ClusterIndex, Network, Until, step, survey};
 use crate::model::error::{Error, ErrorKind};
@@ -58,7 +58,7 @@ pub(crate) async fn plan_removal(
     (leaving, is_forced): (ClusterIndex, bool),
 ) -> Result<Plan, Error> {
     let asked = network.now();
-    let mut plan = Plan::to_remove(clusters, surveys(network, clusters).await, (leaving, is_forced))?;
+    let mut plan = Removal::new(clusters, surveys(network, clusters).await, leaving, is_forced).plan()?;
     plan.check(network).await?;
     // The remaining regions reported their lag before the wait for a region that is down, so that wait is added.
     if let Some(Loss { within: Some(within), .. }) = &mut plan.loss {
@@ -74,23 +74,29 @@ async fn surveys(network: &dyn Network, clusters: &[Named]) -> Vec<Result<Survey
 impl Plan {
     /// Fails if any cluster would refuse its step, or the changes of a new region because of their clocks.
     pub(crate) async fn check(&self, network: &dyn Network) -> Result<(), Error> {
-        let (began, mut clocks) = (network.now(), Vec::new());
+        let began = network.now();
+        let mut clocks = Vec::new();
         for (at, step) in &self.steps {
             match network.ask(*at, Request::Check(step.clone()), PATIENCE).await.map_err(self.of(*at))? {
                 Answer::Report(report) => clocks.push((report.now, self.name(*at))),
                 _ => return Err(Error::BadAnswer),
             }
         }
-        let allowed_ms = SKEW_MS_MAX + (network.now() - began).as_millis() as u64;
-        match clocks.iter().min().zip(clocks.iter().max()) {
-            Some(((early, one), (late, other))) if late - early > allowed_ms && !self.copying.is_empty() => {
-                let seconds = (late - early) / 1000;
-                refuse(format!(
-                    "the clocks of {one} and {other} differ by {seconds} s: synchronise them with NTP"
-                ))
-            }
-            _ => Ok(()),
+        // A removal must work whatever the clocks say, as it may be the cure for a wrong one.
+        if self.copying.is_empty() {
+            return Ok(());
         }
+        // The clocks were read one after the other.
+        let allowed_ms = SKEW_MS_MAX + (network.now() - began).as_millis() as u64;
+        if let (Some((early, one)), Some((late, other))) = (clocks.iter().min(), clocks.iter().max())
+            && late - early > allowed_ms
+        {
+            let seconds = (late - early) / 1000;
+            return refuse(format!(
+                "the clocks of {one} and {other} differ by {seconds} s: synchronise them with NTP"
+            ));
+        }
+        Ok(())
     }
 
     pub(crate) async fn carry_out(&self, network: &dyn Network, progress: Progress<'_>) -> Result<(), Error> {
@@ -127,7 +133,8 @@ impl Plan {
         progress: Progress<'_>,
     ) -> Result<(), Error> {
         let others = Vec::from_iter((0..self.clusters.len()).filter(|at| *at != new));
-        let (mut furthest, mut stalls) = (0, 0);
+        let mut furthest = 0;
+        let mut stalls = 0;
         loop {
             let copies: Vec<_> =
                 others.iter().map(|from| self.replicate(network, (*from, new), progress)).collect();
@@ -140,7 +147,8 @@ impl Plan {
             try_join_all(others.iter().map(|to| self.catch_up(network, (new, *to), progress)).collect())
                 .await?;
             let last = replicator::state(network, new).await.map_err(self.of(new))?.last;
-            stalls = if replace(&mut furthest, last) < last { 0 } else { stalls + 1 };
+            stalls = if last > furthest { 0 } else { stalls + 1 };
+            furthest = last;
             network.pause(STALL_PAUSE * stalls).await;
         }
     }
@@ -170,9 +178,14 @@ impl Plan {
         let send = |to: ClusterIndex| async move {
             self.catch_up(network, (drain.from, to), progress).await?;
             // A leader that is deposed, and does not know it yet, answers without the last writes.
-            let merged = replicator::state(network, to).await?.peer(drain.own).map_or(0, |peer| peer.merged);
+            let merged =
+                replicator::state(network, to).await?.peer(drain.occupant).map_or(0, |peer| peer.merged);
             let is_whole = closed.stage == Stage::Closed && merged >= closed.last;
-            is_whole.then_some(()).ok_or(Error::Refused(Refusal::NotReady("its leader has changed".into())))
+            if is_whole {
+                Ok(())
+            } else {
+                Err(Error::Refused(Refusal::NotReady("its leader has changed".into())))
+            }
         };
         try_join_all(drain.to.iter().copied().map(send).collect()).await
     }

@@ -3,10 +3,26 @@
 //! [`replicate()`] carries the changes of one region to another, [`add`] and [`remove`] change who takes part, and a
 //! [`Quorum`] reads and writes without a leader. They reach the regions and the clock only through a [`Network`],
 //! so tests can give them answers in an exact order.
+//!
+//! | term | meaning |
+//! |---|---|
+//! | roster | The list of the regions. Each region has a copy, and copies merge in any order |
+//! | seat | A region's number in the roster. After a removal, another region may get it |
+//! | occupant | A seat, and how often it has changed hands. Unlike a seat or a name, it never stands for a second region |
+//! | change, position | The latest version of a shared key, and its number among the changes of its region |
+//! | page, parcel | Some consecutive changes. A parcel is a page with the facts that let its receiver check it |
+//! | report, survey | What a cluster says about itself. A survey is a report with the cluster's problems |
+//! | step | A log entry that changes a region's state. Applying it twice does no harm |
+//! | drain | The transfer of a leaving region's last writes to the others |
+//! | earlier copy | A region that runs on an old copy of its disks, and so lacks changes that others got from it |
+//!
+//! Adding or removing a region has three parts. `membership` asks all clusters, `decision` and `removal` turn their
+//! reports into a [`Plan`] without any I/O, and `membership` carries that out. The command line prints it.
 
 mod decision;
 mod membership;
 mod quorum;
+mod removal;
 mod replicator;
 pub(crate) mod room;
 #[cfg(test)]
@@ -25,10 +41,11 @@ use crate::model::error::Error;
 use crate::shards::Boxed;
 
 pub use decision::{Drain, Loss, Named, Plan};
-pub(crate) use decision::{merged, not_removed, refuse, seat_of, state};
+pub(crate) use decision::{merged, refuse, seat_of, state};
 pub(crate) use membership::plan_removal;
 pub use membership::{add, remove};
 pub use quorum::{Found, Mode, Quorum, Stored};
+pub(crate) use removal::not_removed;
 pub(crate) use replicator::PATIENCE;
 pub use replicator::{Until, replicate};
 

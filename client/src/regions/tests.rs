@@ -155,7 +155,7 @@ fn the_replicator_of_a_region_that_the_others_have_removed_says_so() {
 }
 
 #[test]
-fn writes_in_two_rounds_take_the_very_next_time_if_the_members_are_ahead_of_the_clock() {
+fn a_leaderless_write_gets_a_stamp_just_above_members_that_are_ahead() {
     const FLOOR: Micros = 1 << 40;
     let members = Scripted(Mutex::new(|at, request| {
         let view = View { id: 1, own: at as u8, turns: roster().turns() };
@@ -199,7 +199,7 @@ fn a_member_that_has_missed_its_removal_counts_in_no_round_at_any_w_and_r() {
 }
 
 #[test]
-fn a_write_is_not_acknowledged_by_a_member_that_its_first_round_has_shown_to_be_replaced() {
+fn a_replaced_member_does_not_count_towards_a_write() {
     let mut newer = roster();
     newer.remove(occupant(0));
     newer.add(ClusterId([3; 16]), "name", &[]);

@@ -2,7 +2,17 @@
 //!
 //! The [`Router`] sends each call to the shard that owns its keys, `Legs` follow the slots of a watch,
 //! `merge()` makes one page of a scan from several, and the [`Mover`] moves slots. They reach the shards only
-//! through a [`Network`].
+//! through a [`Network`]. The [`overview`] decides what an administrative command does.
+//!
+//! | term | meaning |
+//! |---|---|
+//! | slot | One of 16,384 groups of keys, as in Redis. Each has one *owner* among the shards |
+//! | map | The owner of each slot, and the addresses and cluster id of each shard. Copies merge in any order |
+//! | home | The cluster at the addresses that the application has named |
+//! | move | The transfer of some slots from a *source* to a *target* |
+//! | release, take | The log entries with which the source gives the slots up, and the target becomes their owner |
+//! | ticket | The source's proof that it has released the slots. Any client can bring it to the target |
+//! | report | What a cluster says about itself as a shard |
 
 pub(crate) mod clusters;
 mod legs;

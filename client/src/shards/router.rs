@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_read_goes_to_the_leader_after_a_slow_call_was_served_by_a_shard_that_had_lost_the_slot() {
+    fn a_session_read_asks_the_leader_after_a_slot_has_moved_away_and_back() {
         for is_write in [true, false] {
             let router = Router::new(Arc::new(Unused));
             let slots = Slots::from(0..1);

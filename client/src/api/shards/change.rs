@@ -7,7 +7,7 @@ use quorate_protocol::shard::{Location, Map, Report, Request, ShardId, Slots, St
 
 use super::look::{Look, advised, ask, refused_at};
 use super::{Shards, overtaken, safety, secret, users};
-use crate::shards::overview::{FlawKind, Plan, Seen, Survey, drain, taken};
+use crate::shards::overview::{ClusterReport, FlawKind, Plan, Survey, drain, taken};
 use crate::shards::plan::{PlannedMove, balance};
 use crate::shards::{Boxed, Copies, Mover, Router, join_all, unknown};
 use crate::{Client, Error};
@@ -158,7 +158,7 @@ impl<'a> Resharding<'a> {
     /// Ends the moves that have begun. One that the survey has not seen has just been checked by its own command.
     pub(super) async fn settle(&self) -> Result<(), Error> {
         let running: Vec<_> =
-            self.survey.members().filter(|cluster| cluster.serves()).map(Seen::shard).collect();
+            self.survey.members().filter(|cluster| cluster.serves()).map(ClusterReport::shard).collect();
         for open in Vec::from_iter(self.survey.moves()) {
             if self.plan.calls_off(open) && running.contains(&open.id.from) && running.contains(&open.to) {
                 self.mover().call_off(open).await?;
@@ -188,19 +188,19 @@ impl<'a> Resharding<'a> {
     }
 
     /// The clusters that are shards by the plan.
-    pub(super) fn clusters(&self) -> impl Iterator<Item = &Seen> {
+    pub(super) fn clusters(&self) -> impl Iterator<Item = &ClusterReport> {
         self.survey.seen.iter().filter(|cluster| cluster.is_in(&self.plan.map))
     }
 
-    pub(super) fn cluster(&self, shard: ShardId) -> Result<&Seen, Error> {
+    pub(super) fn cluster(&self, shard: ShardId) -> Result<&ClusterReport, Error> {
         self.clusters().find(|cluster| cluster.shard() == shard).ok_or_else(|| unknown(shard))
     }
 
-    pub(super) fn users_source(&self) -> Option<&Seen> {
+    pub(super) fn users_source(&self) -> Option<&ClusterReport> {
         self.survey.cluster(self.plan.users_from?)
     }
 
-    pub(super) async fn step(&self, at: &Seen, step: Step) -> Result<Report, Error> {
+    pub(super) async fn step(&self, at: &ClusterReport, step: Step) -> Result<Report, Error> {
         append(&self.look, at, step).await
     }
 
@@ -236,6 +236,6 @@ pub(super) async fn tell(look: &Look, survey: &Survey) -> Result<(), Error> {
     join_all(steps).await.into_iter().try_for_each(|learned| learned.map(drop))
 }
 
-async fn append(look: &Look, at: &Seen, step: Step) -> Result<Report, Error> {
+async fn append(look: &Look, at: &ClusterReport, step: Step) -> Result<Report, Error> {
     ask(&look.at(at), Request::Step(step)).await.map_err(|error| error.of_shard(at.shard()))
 }

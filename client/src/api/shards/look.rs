@@ -22,7 +22,7 @@ use crate::model::reply::Reply;
 use crate::model::settings::Settings;
 use crate::runtime::{self, Stream, Timer};
 use crate::shards::join_all;
-use crate::shards::overview::{FlawKind, Seen, Silent, Survey};
+use crate::shards::overview::{ClusterReport, FlawKind, Silent, Survey};
 use crate::{Client, Consistency, Error, Refusal, internal};
 
 /// The longest wait for an address that a command can do without.
@@ -56,7 +56,7 @@ pub(super) struct Look {
     client: Client,
     grace: Duration,
     depth: Depth,
-    pub(super) seen: Vec<Seen>,
+    pub(super) seen: Vec<ClusterReport>,
     silent: Vec<Silent>,
     /// The locations that were followed.
     tried: Vec<(ClusterId, Vec<String>)>,
@@ -136,7 +136,7 @@ impl Look {
             while self.depth > Depth::Named {
                 let survey = self.survey();
                 let maps: Vec<_> =
-                    survey.seen.iter().filter_map(Seen::running).map(|state| &state.map).collect();
+                    survey.seen.iter().filter_map(ClusterReport::running).map(|state| &state.map).collect();
                 if !self.follow(&maps).await {
                     break;
                 }
@@ -173,7 +173,7 @@ impl Look {
     }
 
     /// A client that talks to this cluster, and to no other.
-    pub(super) fn at(&self, cluster: &Seen) -> Client {
+    pub(super) fn at(&self, cluster: &ClusterReport) -> Client {
         connect(&self.client, cluster.addresses(), Some(cluster.report.cluster))
     }
 
@@ -207,7 +207,7 @@ impl Look {
         for (shard, location) in maps.iter().flat_map(|map| map.shards()) {
             let lead = (location.cluster, location.addresses.clone());
             // A node that was removed from its shard answers, too, but may not know the present members.
-            let is_met = |cluster: &Seen| {
+            let is_met = |cluster: &ClusterReport| {
                 cluster.report.cluster == lead.0
                     && (cluster.doubt().is_none() || cluster.report.addresses == lead.1)
             };
@@ -238,7 +238,7 @@ impl Look {
     fn note(&mut self, report: Report, named: Vec<String>, is_argument: bool) {
         let Some(known) = self.seen.iter_mut().find(|cluster| cluster.report.cluster == report.cluster)
         else {
-            return self.seen.push(Seen { named, is_argument, ..Seen::new(report) });
+            return self.seen.push(ClusterReport { named, is_argument, ..ClusterReport::new(report) });
         };
         known.named = BTreeSet::from_iter(known.named.drain(..).chain(named)).into_iter().collect();
         known.is_argument |= is_argument;
@@ -381,7 +381,7 @@ async fn open_stream(server: &str) -> io::Result<Stream> {
     opened
 }
 
-/// See [`Seen::clock`].
+/// See [`ClusterReport::clock`].
 async fn clock(client: &Client) -> Option<RangeInclusive<i64>> {
     let ms = |time: SystemTime| time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
     let (asked, client) = (runtime::wall_clock(), client.with_consistency(Consistency::Linearizable));

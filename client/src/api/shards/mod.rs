@@ -20,7 +20,7 @@ use self::look::{Look, refused_at};
 use super::address::all_checked;
 use super::client::of_older_server;
 use crate::runtime;
-use crate::shards::overview::{FlawKind, Plan, Seen, Survey, Task, decide};
+use crate::shards::overview::{ClusterReport, FlawKind, Plan, Survey, Task, decide};
 use crate::shards::plan::{self, PlannedMove};
 use crate::shards::{HOME, MoveProgress, Router, join_all, unknown};
 use crate::{Client, Error, Reason};
@@ -189,7 +189,7 @@ impl Shards {
 
     async fn publish(&self, look: &Look, survey: &Survey) -> Result<(), Error> {
         tell(look, survey).await?;
-        if survey.seen.iter().any(Seen::serves) {
+        if survey.seen.iter().any(ClusterReport::serves) {
             self.router().learn(survey.sharded()?);
         }
         survey.check(|flaw| flaw.kind == FlawKind::NotReached)
@@ -200,8 +200,9 @@ impl Shards {
         let arguments = if arguments.is_empty() { Vec::new() } else { all_checked(arguments)? };
         let mut look = self.look().await?;
         // A user who lacks the permission is told so at once.
-        let is_denied =
-            |cluster: &Seen| cluster.users.as_ref().is_err_and(|error| error.reason() == Reason::NotAllowed);
+        let is_denied = |cluster: &ClusterReport| {
+            cluster.users.as_ref().is_err_and(|error| error.reason() == Reason::NotAllowed)
+        };
         if look
             .seen
             .iter()
@@ -263,7 +264,7 @@ pub async fn dry_run(shards: &Shards, task: &Task, arguments: &[String]) -> Resu
 }
 
 /// Returns a client whose calls about the cluster go to this one, and to no other.
-pub fn client_at(client: &Client, cluster: &Seen) -> Client {
+pub fn client_at(client: &Client, cluster: &ClusterReport) -> Client {
     client.beside(cluster.addresses(), Some(cluster.report.cluster))
 }
 

@@ -5,7 +5,7 @@ use quorate_protocol::shard::{Location, Request, ShardId, Slots, Step};
 use super::change::{Resharding, tell};
 use super::{Shards, overtaken, users};
 use crate::Error;
-use crate::shards::overview::{Seen, Task, decide};
+use crate::shards::overview::{ClusterReport, Task, decide};
 
 /// How far the revisions of restored shards jump. Clients may know of moves that no backup has, and their maps take
 /// only a higher number. After 1,000 such jumps a revision still fits into the 48 bits of a small record.
@@ -46,7 +46,7 @@ impl Resharding<'_> {
             resumed: self.plan.settlement.slots.keys().copied().collect(),
             emptied: Slots::default(),
             users_copied_to: self.plan.users_to.clone(),
-            stopped: self.survey.usurpers().map(Seen::shard).collect(),
+            stopped: self.survey.usurpers().map(ClusterReport::shard).collect(),
         };
         tell(&self.look, &self.survey).await?;
         self.plan.hindrance.as_ref().map_or(Ok(()), |error| Err(Error::in_part(error)))?;

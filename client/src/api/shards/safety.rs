@@ -14,7 +14,7 @@ use crate::model::settings::Settings;
 use crate::runtime::{self, Timer};
 use crate::shards::join_all;
 use crate::shards::overview::fitness::{self, Inspected};
-use crate::shards::overview::{Seen, Survey};
+use crate::shards::overview::{ClusterReport, Survey};
 use crate::shards::plan::PlannedMove;
 use crate::{Client, Error, ErrorKind, NodeStatus};
 
@@ -40,7 +40,7 @@ pub(super) async fn check_targets(
     }
 }
 
-async fn inspect_all(client: &Client, shard: &Seen) -> (ShardId, Vec<Result<Inspected, Error>>) {
+async fn inspect_all(client: &Client, shard: &ClusterReport) -> (ShardId, Vec<Result<Inspected, Error>>) {
     let mut calls = Vec::new();
     for address in shard.report.addresses.chunks(1) {
         let (servers, cluster_id) = (address.to_vec(), Some(shard.report.cluster));

@@ -13,7 +13,7 @@ use super::look::{Depth, Look};
 use super::overtaken;
 use crate::runtime;
 use crate::shards::join_all;
-use crate::shards::overview::{FlawKind, Seen, Users};
+use crate::shards::overview::{ClusterReport, FlawKind, Users};
 use crate::{Client, Condition, Consistency, Error, Refusal, WriteCall};
 
 /// How often the users are copied to a shard while other commands change them.
@@ -43,7 +43,7 @@ pub async fn spread_users(client: &Client, first: ShardId) -> Result<Vec<(ShardI
 }
 
 /// Gives all these shards, which are in ascending order, the users of `newest`.
-pub(super) async fn align(look: &Look, newest: &Seen, all: &[&Seen]) -> Result<(), Error> {
+pub(super) async fn align(look: &Look, newest: &ClusterReport, all: &[&ClusterReport]) -> Result<(), Error> {
     let wanted = newest.users.clone()?;
     if all.iter().all(|cluster| cluster.users.as_ref().is_ok_and(|users| is_same(users, &wanted))) {
         return Ok(());
@@ -56,7 +56,11 @@ pub(super) async fn align(look: &Look, newest: &Seen, all: &[&Seen]) -> Result<(
 }
 
 /// Makes the users of `first` the newest, and copies them. Returns the shards that were missed.
-async fn spread(look: &Look, first: &Seen, all: &[&Seen]) -> Result<Vec<(ShardId, Error)>, Error> {
+async fn spread(
+    look: &Look,
+    first: &ClusterReport,
+    all: &[&ClusterReport],
+) -> Result<Vec<(ShardId, Error)>, Error> {
     let highest = all.iter().flat_map(|cluster| &cluster.users).map(|users| users.version).max().unwrap_or(0);
     // With the time in it, a version is also above those that only a backup still has.
     let now_ms = runtime::wall_clock().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);

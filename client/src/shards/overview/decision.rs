@@ -4,12 +4,12 @@ use quorate_protocol::ClusterId;
 use quorate_protocol::shard::{Location, Map, Move, ShardId, Slots, Standing};
 
 use super::fitness::wrong_address_warning;
-use super::{FlawKind, Seen, Survey, repair};
+use super::{ClusterReport, FlawKind, Survey, repair};
 use crate::model::error::Error;
 use crate::shards::plan::{PlannedMove, Settlement, balance};
 use crate::shards::unknown;
 
-/// What the operator asks for. The clusters that a task is about are [arguments](Seen::is_argument) of the survey.
+/// What the operator asks for. The clusters that a task is about are [arguments](ClusterReport::is_argument) of the survey.
 #[derive(Clone, Debug)]
 pub enum Task {
     /// Add a shard, or keep one that is being removed.
@@ -157,7 +157,8 @@ fn add(survey: &Survey, is_forced: bool) -> Result<Plan, Error> {
     if let Some(why) = [new, first].into_iter().find_map(wrong_address_warning).filter(|_| !is_forced) {
         return refuse(format!("{why}, or use --force if applications reach it there"));
     }
-    let location = |cluster: &Seen| Location::new(cluster.report.cluster, cluster.report.addresses.clone());
+    let location =
+        |cluster: &ClusterReport| Location::new(cluster.report.cluster, cluster.report.addresses.clone());
     let mut map = survey.map.clone().unwrap_or_else(|| Map::new(vec![location(first)]));
     let version = match map.location(shard) {
         _ if survey.is_replaced(new) => {
@@ -191,7 +192,7 @@ pub(crate) fn taken(shard: ShardId) -> Error {
     Error::bad_request(format!("there is a shard {shard} already: start the new one with another --shard"))
 }
 
-pub(super) fn check_name(new: &Seen, known: &Seen) -> Result<(), Error> {
+pub(super) fn check_name(new: &ClusterReport, known: &ClusterReport) -> Result<(), Error> {
     let shard = new.shard();
     let new_name = &new.report.name;
     let own = &known.report.name;

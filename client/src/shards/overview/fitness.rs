@@ -8,7 +8,7 @@ use quorate_protocol::response::{FollowerStatus, Refusal, Role, Status};
 use quorate_protocol::shard::{ShardId, Slots, Standing};
 use quorate_protocol::vitals::Usage;
 
-use super::{Seen, Survey};
+use super::{ClusterReport, Survey};
 use crate::model::error::{Error, Space, lack_of_space};
 use crate::model::reply::NodeStatus;
 use crate::shards::plan::PlannedMove;
@@ -31,7 +31,7 @@ pub(crate) type Inspection = BTreeMap<ShardId, Vec<Result<Inspected, Error>>>;
 
 /// The source or target of a move.
 struct Side<'a> {
-    seen: &'a Seen,
+    seen: &'a ClusterReport,
     nodes: &'a [Result<Inspected, Error>],
 }
 
@@ -163,7 +163,7 @@ impl Side<'_> {
 }
 
 /// Returns a warning if a cluster does not answer at the addresses that it advertises.
-pub(super) fn wrong_address_warning(cluster: &Seen) -> Option<String> {
+pub(super) fn wrong_address_warning(cluster: &ClusterReport) -> Option<String> {
     let shard = cluster.shard();
     let address = cluster.address();
     let error = cluster.unreached.as_ref()?;
@@ -173,7 +173,7 @@ pub(super) fn wrong_address_warning(cluster: &Seen) -> Option<String> {
 }
 
 /// Returns a warning if the clocks of two shards differ so much that moved keys would expire at the wrong time.
-pub(super) fn clocks_differ(one: &Seen, other: &Seen) -> Option<String> {
+pub(super) fn clocks_differ(one: &ClusterReport, other: &ClusterReport) -> Option<String> {
     let (own, others) = one.clock.as_ref().zip(other.clock.as_ref())?;
     let ms = (own.start() - others.end()).max(others.start() - own.end());
     let one = one.shard();

@@ -4,7 +4,7 @@ use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::{Map, ShardId};
 
 use super::fitness::{clocks_differ, wrong_address_warning};
-use super::{Seen, Survey};
+use super::{ClusterReport, Survey};
 use crate::model::error::{Error, ErrorKind};
 
 /// What can be wrong, the worst first.
@@ -80,8 +80,9 @@ pub struct Flaw {
 }
 
 impl Flaw {
-    fn new(kind: FlawKind, about: Option<&Seen>, text: String) -> Self {
-        let (shard, servers) = (about.map(Seen::shard), about.map(Seen::addresses).unwrap_or_default());
+    fn new(kind: FlawKind, about: Option<&ClusterReport>, text: String) -> Self {
+        let (shard, servers) =
+            (about.map(ClusterReport::shard), about.map(ClusterReport::addresses).unwrap_or_default());
         Self { kind, shard, servers, text, command: None, may_pass: false }
     }
 
@@ -133,7 +134,7 @@ impl Survey {
     }
 
     fn other_origin(&self) -> Option<Flaw> {
-        let origin = |cluster: &Seen| match cluster.state() {
+        let origin = |cluster: &ClusterReport| match cluster.state() {
             Some(state) => Some(state.map.origin()),
             None => (self.map.is_none() && cluster.shard() == 1 && !cluster.is_argument)
                 .then_some(cluster.report.cluster),
@@ -154,14 +155,13 @@ impl Survey {
     fn find_disconnected_shards(&self) -> Option<Flaw> {
         let (mut joined, mut others) =
             (Vec::new(), Vec::from_iter(self.seen.iter().filter(|cluster| cluster.serves())));
-        let is_linked = |one: &Seen, other: &Seen| one.names(other) || other.names(one);
-        while let Some(at) = others
-            .iter()
-            .position(|cluster| joined.is_empty() || joined.iter().any(|by: &&Seen| is_linked(by, cluster)))
-        {
+        let is_linked = |one: &ClusterReport, other: &ClusterReport| one.names(other) || other.names(one);
+        while let Some(at) = others.iter().position(|cluster| {
+            joined.is_empty() || joined.iter().any(|by: &&ClusterReport| is_linked(by, cluster))
+        }) {
             joined.push(others.remove(at));
         }
-        let has_witness = |cluster: &Seen| {
+        let has_witness = |cluster: &ClusterReport| {
             self.seen.iter().any(|by| cluster.names(by) && by.serves() && !by.names(cluster))
         };
         let other =
@@ -180,7 +180,7 @@ impl Survey {
     }
 
     /// Returns the worst flaw of one cluster.
-    fn flaw_of(&self, cluster: &Seen, map: &Map) -> Option<Flaw> {
+    fn flaw_of(&self, cluster: &ClusterReport, map: &Map) -> Option<Flaw> {
         let shard = cluster.shard();
         let address = cluster.address();
         let is_member = self.is_member(cluster);
@@ -295,12 +295,13 @@ impl Survey {
 
     /// A command of `quorate shards` that sees the same shards as this survey.
     pub fn command(&self, words: &str) -> String {
-        let is_copy = |cluster: &Seen| {
+        let is_copy = |cluster: &ClusterReport| {
             cluster.is_restored() && !self.is_member(cluster) && self.member(cluster.shard()).is_some()
         };
-        let belongs =
-            |cluster: &&Seen| self.is_member(cluster) || cluster.state().is_some() && !is_copy(cluster);
-        let servers: Vec<_> = self.seen.iter().filter(belongs).map(Seen::address).collect();
+        let belongs = |cluster: &&ClusterReport| {
+            self.is_member(cluster) || cluster.state().is_some() && !is_copy(cluster)
+        };
+        let servers: Vec<_> = self.seen.iter().filter(belongs).map(ClusterReport::address).collect();
         format!("quorate --servers {} shards {words}", servers.join(","))
     }
 }
@@ -309,7 +310,7 @@ fn shard_locations(map: &Map) -> impl Iterator<Item = impl PartialEq> {
     map.shards().map(|(shard, location)| (shard, location.cluster, &location.addresses))
 }
 
-pub(super) fn still_runs_message(original: &Seen, other: &Seen) -> String {
+pub(super) fn still_runs_message(original: &ClusterReport, other: &ClusterReport) -> String {
     format!(
         "shard {} still runs at {}: stop its nodes before the cluster at {} replaces it, or leave that address out. \
          Replacing it loses its writes since the backup: to get only some keys back, use `quorate-server export`",

@@ -3,6 +3,14 @@
 //! A command gathers a [`Survey`] of all clusters that it was pointed at, and of those that they name. The survey's
 //! [`Flaw`]s say what is wrong. [`decide`] then refuses the command, or makes a [`Plan`]. Only that is written.
 //!
+//! | term | meaning |
+//! |---|---|
+//! | member | A cluster that the merged map lists as a shard |
+//! | restored | A shard that was made from a backup. It serves nothing until a repair |
+//! | copy | A restored shard whose original still runs |
+//! | replaced | A shard whose number a repair has given to another cluster |
+//! | repair | The command that mends all flaws |
+//!
 //! # Invariants
 //!
 //! - No result depends on the order of addresses or of answers.
@@ -21,4 +29,4 @@ mod tests;
 pub use decision::{Plan, Task, decide};
 pub(crate) use decision::{drain, taken};
 pub use flaws::{Flaw, FlawKind};
-pub use survey::{Seen, Silent, Survey, Users};
+pub use survey::{ClusterReport, Silent, Survey, Users};

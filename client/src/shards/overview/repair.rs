@@ -7,7 +7,7 @@ use quorate_protocol::shard::{Location, Map, Move, ShardId, Slots, Standing, Sta
 use super::decision::check_name;
 use super::flaws::still_runs_message;
 use super::survey::newest_users;
-use super::{Flaw, FlawKind, Plan, Seen, Survey};
+use super::{ClusterReport, Flaw, FlawKind, Plan, Survey};
 use crate::model::error::Error;
 use crate::shards::plan::{Settlement, settle_restored};
 use crate::shards::unknown;
@@ -17,7 +17,7 @@ use crate::shards::unknown;
 const VERSION_JUMP: u64 = 1 << 20;
 
 /// The restored and empty clusters that are to serve.
-type Heirs<'a> = BTreeMap<ShardId, &'a Seen>;
+type Heirs<'a> = BTreeMap<ShardId, &'a ClusterReport>;
 
 pub(super) fn decide(survey: &Survey, accept_empty: bool) -> Result<Plan, Error> {
     // A cluster without shards is foreign, unless it is empty and stands for shard 1.
@@ -36,7 +36,7 @@ pub(super) fn decide(survey: &Survey, accept_empty: bool) -> Result<Plan, Error>
             false => Err(error),
         };
     }
-    let are_all_lost = !survey.seen.iter().any(Seen::serves);
+    let are_all_lost = !survey.seen.iter().any(ClusterReport::serves);
     if let Some(silent) = survey.unexplained().next().filter(|_| are_all_lost) {
         return Err(Error::bad_request(format!(
             "{} does not answer, and may be a shard that the backups do not know: start it, or leave it out",
@@ -59,10 +59,10 @@ pub(super) fn decide(survey: &Survey, accept_empty: bool) -> Result<Plan, Error>
     let newest = newest_users(sources());
     let users_from =
         newest.map(|(cluster, _)| cluster).or(sources().next()).map(|cluster| cluster.report.cluster);
-    let differs = |cluster: &&Seen| {
+    let differs = |cluster: &&ClusterReport| {
         cluster.users.as_ref().ok().map(|users| &users.records) != newest.map(|newest| &newest.1.records)
     };
-    let users_to = all().filter(differs).map(Seen::shard).collect();
+    let users_to = all().filter(differs).map(ClusterReport::shard).collect();
     Ok(Plan { settlement, users_from, users_to, ..Plan::new(map) })
 }
 

@@ -13,7 +13,7 @@ use crate::model::error::{Error, ErrorKind};
 #[derive(Clone, Debug)]
 pub struct Survey {
     /// Each cluster once, in the order of the shards.
-    pub seen: Vec<Seen>,
+    pub seen: Vec<ClusterReport>,
     /// The addresses that have not answered.
     pub silent: Vec<Silent>,
     /// The merged shard map of the clusters, with their present addresses; none if no cluster is a shard.
@@ -22,7 +22,7 @@ pub struct Survey {
 
 /// A cluster that has answered.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub struct ClusterReport {
     /// The cluster's report about its shard.
     pub report: Report,
     /// The addresses that the operator has named and that lead to this cluster.
@@ -61,7 +61,7 @@ pub struct Users {
     pub records: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
-impl Seen {
+impl ClusterReport {
     /// A cluster of which only the report is known.
     pub fn new(report: Report) -> Self {
         Self {
@@ -130,11 +130,11 @@ impl Seen {
 
 impl Survey {
     /// Creates a survey from the clusters' answers, and merges their shard maps.
-    pub fn new(mut seen: Vec<Seen>, mut silent: Vec<Silent>) -> Self {
+    pub fn new(mut seen: Vec<ClusterReport>, mut silent: Vec<Silent>) -> Self {
         seen.sort_by_key(|cluster| (cluster.shard(), cluster.report.cluster.0));
         silent.sort_by(|one, other| one.addresses.cmp(&other.addresses));
-        let is_any_serving = seen.iter().any(Seen::serves);
-        let counts = |cluster: &&Seen| {
+        let is_any_serving = seen.iter().any(ClusterReport::serves);
+        let counts = |cluster: &&ClusterReport| {
             !is_any_serving
                 || cluster.running().is_some() && seen.iter().any(|by| by.serves() && by.names(cluster))
         };
@@ -164,25 +164,25 @@ impl Survey {
     }
 
     /// The clusters that the map lists as shards, and that have answered.
-    pub fn members(&self) -> impl Iterator<Item = &Seen> {
+    pub fn members(&self) -> impl Iterator<Item = &ClusterReport> {
         self.seen.iter().filter(|cluster| self.is_member(cluster))
     }
 
     /// The cluster that is this shard, if it has answered.
-    pub fn member(&self, shard: ShardId) -> Option<&Seen> {
+    pub fn member(&self, shard: ShardId) -> Option<&ClusterReport> {
         self.members().find(|cluster| cluster.shard() == shard)
     }
 
     /// The cluster that the map lists as `shard`, or else another with that number, such as a restored or removed one.
-    pub fn cluster_of_shard(&self, shard: ShardId) -> Option<&Seen> {
-        let fits = |cluster: &&Seen| {
+    pub fn cluster_of_shard(&self, shard: ShardId) -> Option<&ClusterReport> {
+        let fits = |cluster: &&ClusterReport| {
             cluster.shard() == shard && cluster.state().is_some() && !self.is_replaced(cluster)
         };
         self.member(shard).or_else(|| self.seen.iter().find(fits))
     }
 
     /// The cluster with this id, if it has answered.
-    pub fn cluster(&self, id: ClusterId) -> Option<&Seen> {
+    pub fn cluster(&self, id: ClusterId) -> Option<&ClusterReport> {
         self.seen.iter().find(|cluster| cluster.report.cluster == id)
     }
 
@@ -211,12 +211,12 @@ impl Survey {
 
     /// The lowest shard that has joined. Changes of users and new shards go through its log first.
     pub fn first(&self) -> Option<ShardId> {
-        let has_not_joined = |cluster: &Seen| cluster.state().is_none() && cluster.doubt().is_none();
+        let has_not_joined = |cluster: &ClusterReport| cluster.state().is_none() && cluster.doubt().is_none();
         self.shards().map(|(shard, _)| shard).find(|shard| !self.member(*shard).is_some_and(has_not_joined))
     }
 
     /// The shard that has the newest users.
-    pub fn newest_users(&self) -> Option<(&Seen, &Users)> {
+    pub fn newest_users(&self) -> Option<(&ClusterReport, &Users)> {
         newest_users(self.members())
     }
 
@@ -244,13 +244,13 @@ impl Survey {
     }
 
     /// The clusters that still serve, although other clusters have replaced them in the map.
-    pub fn usurpers(&self) -> impl Iterator<Item = &Seen> {
+    pub fn usurpers(&self) -> impl Iterator<Item = &ClusterReport> {
         self.seen.iter().filter(|cluster| cluster.serves() && self.is_replaced(cluster))
     }
 
     /// The running clusters whose shard map is out of date, each with the map to send to it.
-    pub fn news(&self) -> Vec<(&Seen, Map)> {
-        let news = |cluster: &Seen| {
+    pub fn news(&self) -> Vec<(&ClusterReport, Map)> {
+        let news = |cluster: &ClusterReport| {
             let (mut own, map) = (cluster.running()?.map.clone(), self.map.as_ref()?);
             if self.is_member(cluster) {
                 return (own != *map).then(|| map.clone());
@@ -268,11 +268,11 @@ impl Survey {
             .collect()
     }
 
-    pub(super) fn is_member(&self, cluster: &Seen) -> bool {
+    pub(super) fn is_member(&self, cluster: &ClusterReport) -> bool {
         self.map.as_ref().is_some_and(|map| cluster.is_in(map))
     }
 
-    pub(super) fn is_replaced(&self, cluster: &Seen) -> bool {
+    pub(super) fn is_replaced(&self, cluster: &ClusterReport) -> bool {
         cluster.running().is_some()
             && self.map.as_ref().is_some_and(|map| !map.names(cluster.shard(), cluster.report.cluster))
     }
@@ -280,7 +280,9 @@ impl Survey {
 
 /// Returns the cluster with the newest users. On equal versions the lowest shard wins: they come from release 0.1.2 or
 /// from an interrupted command, and both change the lowest shard first.
-pub(super) fn newest_users<'a>(of: impl Iterator<Item = &'a Seen>) -> Option<(&'a Seen, &'a Users)> {
+pub(super) fn newest_users<'a>(
+    of: impl Iterator<Item = &'a ClusterReport>,
+) -> Option<(&'a ClusterReport, &'a Users)> {
     let known = of.filter_map(|cluster| Some((cluster, cluster.users.as_ref().ok()?, cluster.state()?)));
     let newest = known.max_by_key(|(cluster, users, state)| {
         // A restore may have left the users out, and must not open the cluster.

@@ -15,7 +15,7 @@ fn location(cluster: u16) -> Location {
 }
 
 /// A shard at the time of this map. A restored one is another cluster.
-fn seen(map: &Map, shard: ShardId, is_restored: bool) -> Seen {
+fn seen(map: &Map, shard: ShardId, is_restored: bool) -> ClusterReport {
     let Location { cluster, addresses, .. } = location(shard + 10 * u16::from(is_restored));
     let version = map.last_move(&Slots::all());
     let owned = map.slots_of(shard);
@@ -35,11 +35,11 @@ fn seen(map: &Map, shard: ShardId, is_restored: bool) -> Seen {
     let (name, token) = (String::new(), Token::default());
     let report = Report { cluster, name, addresses, shard, token, keys: 0, batches_across_slots: 0, state };
     let users = Ok(Users { version, revision: None, records: [(vec![version as u8], Vec::new())].into() });
-    Seen { users, ..Seen::new(report) }
+    ClusterReport { users, ..ClusterReport::new(report) }
 }
 
 /// The shards after some moves, and a restored backup of each from any time.
-fn history(random: &mut Rng) -> (Vec<Seen>, Vec<Seen>) {
+fn history(random: &mut Rng) -> (Vec<ClusterReport>, Vec<ClusterReport>) {
     let mut maps = vec![Map::new((1..=3).map(location).collect())];
     for number in 1..=4 {
         let (mut map, first) = (maps[maps.len() - 1].clone(), random.u16(..SLOTS));
@@ -49,12 +49,12 @@ fn history(random: &mut Rng) -> (Vec<Seen>, Vec<Seen>) {
     (1..=3).map(|shard| (seen(&maps[4], shard, false), seen(&maps[random.usize(..5)], shard, true))).unzip()
 }
 
-fn survey(seen: &[Seen]) -> Survey {
+fn survey(seen: &[ClusterReport]) -> Survey {
     Survey::new(seen.to_vec(), Vec::new())
 }
 
 /// The clusters after their repair.
-fn repaired(mut seen: Vec<Seen>) -> Vec<Seen> {
+fn repaired(mut seen: Vec<ClusterReport>) -> Vec<ClusterReport> {
     let Plan { mut map, settlement, users_from, .. } = decide(&survey(&seen), &REPAIR, false).unwrap();
     settlement
         .slots
@@ -88,7 +88,7 @@ fn neither_flaws_nor_plans_depend_on_the_order_of_the_answers() {
 }
 
 #[test]
-fn a_repair_leaves_no_flaw_and_the_newest_users_and_only_the_lost_shards_count_as_replaced() {
+fn a_repair_mends_all_flaws_and_replaces_only_lost_shards() {
     for seed in 0..SEEDS {
         let random = &mut Rng::with_seed(seed);
         let (running, restored) = history(random);
@@ -137,7 +137,7 @@ fn the_backup_of_a_copy_does_not_replace_a_shard_of_the_original() {
 #[test]
 fn a_restored_shard_without_users_does_not_open_the_cluster() {
     let map = Map::new((1..=2).map(location).collect());
-    let open = Seen { users: Ok(Users { version: 9, ..Users::default() }), ..seen(&map, 1, true) };
+    let open = ClusterReport { users: Ok(Users { version: 9, ..Users::default() }), ..seen(&map, 1, true) };
     for is_restored in [false, true] {
         let closed = seen(&map, 2, is_restored);
         let plan = decide(&survey(&[open.clone(), closed.clone()]), &REPAIR, false).unwrap();

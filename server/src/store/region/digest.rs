@@ -29,7 +29,7 @@ pub(super) struct Digest {
 #[derive(Clone, Debug, Default)]
 struct Bucket {
     sum: u32,
-    /// For each seat, the last change that its region has to be sent.
+    /// For each seat, the last change in this bucket that its region needs from here. Until it has that, the sums differ.
     owed: [Position; REGIONS_MAX],
     /// For each seat, whether the last comparison found that the region in that seat has a different sum.
     differs: [bool; REGIONS_MAX],
@@ -62,7 +62,10 @@ impl Digest {
 
     /// Notes that a seat has a new region, which has to be sent all changes up to the `last`.
     pub(super) fn reseat(&mut self, seat: usize, last: Position) {
-        self.buckets.iter_mut().for_each(|bucket| (bucket.owed[seat], bucket.differs[seat]) = (last, false));
+        for bucket in &mut self.buckets {
+            bucket.owed[seat] = last;
+            bucket.differs[seat] = false;
+        }
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
@@ -72,8 +75,13 @@ impl Digest {
     /// Compares this digest with that of the region in `seat`. That region had merged this region's changes up to
     /// `merged`, and this region has all of its changes.
     pub(super) fn compare(&mut self, seat: Seat, merged: Position, other: &[u8]) {
-        let (seat, (sums, _)) = (usize::from(seat), other.as_chunks());
-        for (bucket, sum) in self.buckets.iter_mut().zip(sums).filter(|_| sums.len() == BUCKETS) {
+        let (sums, _) = other.as_chunks();
+        // Most parcels have no digest.
+        if sums.len() != BUCKETS {
+            return;
+        }
+        let seat = usize::from(seat);
+        for (bucket, sum) in self.buckets.iter_mut().zip(sums) {
             if bucket.owed[seat] <= merged {
                 bucket.differs[seat] = bucket.sum != u32::from_le_bytes(*sum);
             }

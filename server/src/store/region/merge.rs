@@ -21,9 +21,17 @@ struct Merged {
     stamp: Stamp,
     /// Whether the version replaces that of the key.
     wins: bool,
-    /// The stamps of the winner and of the loser, if the key has had a version.
-    rivals: Option<(Stamp, Stamp)>,
+    /// None if the key has had no version.
+    rivals: Option<Rivals>,
+    /// Whether the key or its stamp changes. Even a version that loses can add to what the stamp knows of.
     has_effect: bool,
+}
+
+/// The stamps of two versions of one key.
+#[derive(Clone, Copy)]
+struct Rivals {
+    winner: Stamp,
+    loser: Stamp,
 }
 
 impl Store {
@@ -40,27 +48,28 @@ impl Store {
         match action {
             Action::Check => {}
             Action::Retime(_) if !existed => {}
-            Action::Retime(_) if self.get(key).is_some() => self.restamp(key, |own, old| {
-                Some(old.unwrap_or_default().renewed(own.standing.own.seat, micros(now)))
+            Action::Retime(_) if self.get(key).is_some() => self.restamp(key, |region, old| {
+                Some(old.unwrap_or_default().renewed(region.standing.own.seat, micros(now)))
             }),
             _ => self.stamp_write(key, now),
         }
     }
 
     /// The time that a write to a key gets at `now`.
-    pub(crate) fn next_time_of(&self, own: &Region, key: &[u8], now: Timestamp) -> Micros {
-        time_after(own, self.change_of(key).map(|(_, change)| change.stamp), now)
+    pub(crate) fn next_time_of(&self, region: &Region, key: &[u8], now: Timestamp) -> Micros {
+        time_after(region, self.change_of(key).map(|(_, change)| change.stamp), now)
     }
 
     #[cold]
     pub(in crate::store) fn stamp_write(&mut self, key: &[u8], now: Timestamp) {
-        self.restamp(key, |own, old| {
-            own.counts.time = own.time_seen(now);
-            let time = if is_on(Mutant::StampFromWallClock) { now * 1000 } else { time_after(own, old, now) };
-            let seat = own.standing.own.seat;
+        self.restamp(key, |region, old| {
+            region.counts.time = region.time_seen(now);
+            let time =
+                if is_on(Mutant::StampFromWallClock) { now * 1000 } else { time_after(region, old, now) };
+            let seat = region.standing.own.seat;
             let mut stamp = Stamp { time, writer: seat.into(), ..old.unwrap_or_default() };
             stamp.seen[usize::from(seat)] = time;
-            Some(stamp.including(&own.standing.floor))
+            Some(stamp.including(&region.standing.floor))
         });
     }
 
@@ -71,12 +80,12 @@ impl Store {
     }
 
     fn restamp(&mut self, key: &[u8], new: impl FnOnce(&mut Region, Option<Stamp>) -> Option<Stamp>) {
-        let Some(mut own) = self.region.take_if(|own| own.shares(key)) else { return };
-        if let Some(stamp) = new(&mut own, self.change_of(key).map(|(_, change)| change.stamp)) {
-            self.record(&mut own.counts, key, stamp, None);
-            self.save(COUNTS_KEY, &own.counts);
+        let Some(mut region) = self.region.take_if(|region| region.shares(key)) else { return };
+        if let Some(stamp) = new(&mut region, self.change_of(key).map(|(_, change)| change.stamp)) {
+            self.record(&mut region.counts, key, stamp, None);
+            self.save(COUNTS_KEY, &region.counts);
         }
-        self.region = Some(own);
+        self.region = Some(region);
     }
 
     /// Whether merging a version would change anything. If not, it never will.
@@ -85,60 +94,68 @@ impl Store {
     }
 
     /// Merges the version of a leaderless client.
-    pub(super) fn put_version(&mut self, own: &mut Region, version: &Version, now: Timestamp) -> Outcome {
-        if self.may_be_deleted(own, version) && !is_on(Mutant::NoFloor) {
+    pub(super) fn put_version(&mut self, region: &mut Region, version: &Version, now: Timestamp) -> Outcome {
+        if self.may_be_deleted(region, version) && !is_on(Mutant::NoFloor) {
             return Outcome::BelowFloor;
         }
         let Merged { stamp, .. } = self.compare(version);
-        self.merge(own, version, None, now);
+        self.merge(region, version, None, now);
         if stamp.rank(false) > version.stamp.rank(false) { Outcome::Superseded } else { Outcome::Done }
     }
 
-    /// Whether a version would bring a value that is perhaps older than a forgotten delete. A tombstone that is left
-    /// may be older than one that was removed, so only a value proves that none was.
-    pub(super) fn may_be_deleted(&self, own: &Region, version: &Version) -> bool {
-        is_below_floor(own, version) && self.get(&version.key).is_none() && self.compare(version).wins
+    /// Whether a version might bring back a deleted value, because the tombstone that would beat it was removed.
+    ///
+    /// If the key has a value, the ranks decide as usual. A remaining tombstone gives no such assurance: it may be an
+    /// older one, which arrived after the newer was removed.
+    pub(super) fn may_be_deleted(&self, region: &Region, version: &Version) -> bool {
+        is_below_floor(region, version) && self.get(&version.key).is_none() && self.compare(version).wins
     }
 
-    /// Whether a version is a value that would lose to a write which has perhaps followed its forgotten delete. The
-    /// stamp of that write does not show this, so a merge would count a conflict that is none.
-    pub(super) fn may_be_replaced(&self, own: &Region, version: &Version) -> bool {
+    /// Whether merging a version might record a conflict that is none. Its value may have been deleted, and the key
+    /// written again after the tombstone was removed. The stamp of that write does not show that it came after the value.
+    pub(super) fn may_be_replaced(&self, region: &Region, version: &Version) -> bool {
         let Merged { wins: false, has_effect: true, rivals: Some(rivals), .. } = self.compare(version) else {
             return false;
         };
-        is_below_floor(own, version) && self.is_conflict(own, rivals, version)
+        is_below_floor(region, version) && self.is_conflict(region, rivals, version)
     }
 
-    /// Returns whether a version is the expiry of a value that still has long to live. It is from a clock that was
-    /// wrong, so the value is renewed, and goes back to that region.
-    pub(super) fn undo_early_expiry(&mut self, own: &mut Region, version: &Version, now: Timestamp) -> bool {
+    /// Renews a value instead of merging its expiry, if it still has long to live here. The sender's clock was wrong, and
+    /// the renewal brings the value back there, too. Returns whether it has done so.
+    pub(super) fn undo_early_expiry(
+        &mut self,
+        region: &mut Region,
+        version: &Version,
+        now: Timestamp,
+    ) -> bool {
         let Version { key, stamp, content: None } = version else { return false };
         if self.get(key).and_then(|record| record.deadline) <= Some(now.saturating_add(SKEW_MS_MAX)) {
             return false;
         }
         let old = self.change_of(key).map(|(_, change)| change.stamp);
         let Some(old) = old.filter(|old| old.rank(true) == version.rank()) else { return false };
-        self.record(&mut own.counts, key, old.including(stamp).renewed(own.standing.own.seat, 0), None);
+        self.record(&mut region.counts, key, old.including(stamp).renewed(region.standing.own.seat, 0), None);
         true
     }
 
     /// Merges a version. The history must have room for it.
     pub(super) fn merge(
         &mut self,
-        own: &mut Region,
+        region: &mut Region,
         version: &Version,
         from: Option<Occupant>,
         now: Timestamp,
     ) {
         let Merged { stamp, wins, rivals, has_effect: true } = self.compare(version) else { return };
-        if rivals.is_some_and(|rivals| self.is_conflict(own, rivals, version))
+        if rivals.is_some_and(|rivals| self.is_conflict(region, rivals, version))
             && let Some(lost) = if wins { self.version(&version.key) } else { Some(version.clone()) }
         {
-            self.keep_conflict(&mut own.counts, now, stamp, lost);
+            self.keep_conflict(&mut region.counts, now, stamp, lost);
         }
         let key = &version.key[..];
         let target = Target { index: self.applied, now, hash: self.map.hash(key), key };
-        let is_expiry = rivals.is_some_and(|(winner, loser)| winner.rank(true) == loser.rank(true));
+        // An expiry keeps the stamp of its value. Watchers are told which of the two has removed a key.
+        let is_expiry = rivals.is_some_and(|Rivals { winner, loser }| winner.rank(true) == loser.rank(true));
         match &version.content {
             Some(Content { kind, deadline, value }) if wins => {
                 self.set(target, value, *kind, deadline.map_or(Expiry::Never, Expiry::At));
@@ -148,11 +165,12 @@ impl Store {
             _ => {}
         }
         let is_unchanged = stamp == version.stamp && self.get(key).is_some() == version.content.is_some();
-        self.record(&mut own.counts, key, stamp, from.filter(|_| is_unchanged));
+        // The sender needs the key back only if the merge has added something to its version.
+        self.record(&mut region.counts, key, stamp, if is_unchanged { from } else { None });
     }
 
-    fn is_conflict(&self, own: &Region, (winner, loser): (Stamp, Stamp), version: &Version) -> bool {
-        if !own.is_upgraded {
+    fn is_conflict(&self, region: &Region, Rivals { winner, loser }: Rivals, version: &Version) -> bool {
+        if !region.is_upgraded {
             return !winner.includes(&loser);
         }
         let new = version.content.as_ref().map(|content| (content.kind, &content.value[..]));
@@ -170,7 +188,7 @@ impl Store {
         let wins = version.rank() > old.rank(is_tombstone) && !is_tie;
         let (winner, loser) = if wins { (version.stamp, old) } else { (old, version.stamp) };
         let stamp = winner.including(&loser);
-        Merged { stamp, wins, rivals: Some((winner, loser)), has_effect: wins || stamp != old }
+        Merged { stamp, wins, rivals: Some(Rivals { winner, loser }), has_effect: wins || stamp != old }
     }
 
     #[cold]
@@ -186,10 +204,10 @@ impl Store {
     }
 }
 
-fn is_below_floor(own: &Region, version: &Version) -> bool {
-    version.content.is_some() && version.stamp.time <= own.floor()
+fn is_below_floor(region: &Region, version: &Version) -> bool {
+    version.content.is_some() && version.stamp.time <= region.floor()
 }
 
-fn time_after(own: &Region, old: Option<Stamp>, now: Timestamp) -> Micros {
-    own.next_time(now).max(old.map_or(0, |old| old.time + 1))
+fn time_after(region: &Region, old: Option<Stamp>, now: Timestamp) -> Micros {
+    region.next_time(now).max(old.map_or(0, |old| old.time + 1))
 }

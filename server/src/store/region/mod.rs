@@ -1,6 +1,32 @@
 //! What a region knows about its shared keys besides their values: their stamps, in the order of their changes.
 //!
-//! All of it follows from the log, and is kept in reserved keys. So checkpoints have it, and reads stay as they are.
+//! | term | meaning |
+//! |---|---|
+//! | stamp | When and where a key was written, and which writes of each region the writer knew of |
+//! | version | A key's value or tombstone, with its stamp. Of two versions, the one with the higher *rank* wins |
+//! | change | The latest version of a key in this region. Each new version replaces it, also one from elsewhere |
+//! | position | The number of a change. It rises, so another region needs only the changes after the last that it has |
+//! | seat | A region's number in the roster, and its index in the arrays here |
+//! | page, parcel | Some consecutive changes. A parcel is a page with the facts that let its receiver check it |
+//! | floor | The time of the latest tombstone that was removed. A value at or below it may be a deleted one |
+//! | upgraded | Whether the region follows the rules for parcels. See the end of this text |
+//!
+//! Positions say how far two regions have come with each other. Seen from this region:
+//!
+//! | | all changes | at least the deletes |
+//! |---|---|---|
+//! | This region has applied the other's, up to | *merged* | *swept* |
+//! | The other has applied this region's, up to | *confirmed* | *acknowledged* |
+//!
+//! The columns differ only while a region lacks memory, which `pages` explains. A tombstone can go once all other regions
+//! have confirmed it. That limit is the *horizon*, and *tidied* is how far the removal has come.
+//!
+//! `merge` gives a key its next version, `pages` exchanges changes with other regions, and `steps` applies the log's
+//! entries. `digest` finds regions that differ, and `sizes` predicts the memory of all this.
+//!
+//! # Storage
+//!
+//! All state follows from the log, and is kept in reserved keys. So checkpoints have it, and reads stay as they are.
 //!
 //! | after `\0quorate\0region\0` | holds |
 //! |---|---|
@@ -67,11 +93,11 @@ struct Standing {
     own: Occupant,
     stage: Stage,
     peers: [Peer; REGIONS_MAX],
-    /// The key from which the first region goes on to stamp the keys that it had; none once all have a stamp.
+    /// The first region may have had keys before it joined. It stamps them a few at a time, and this is the next one.
     unstamped: Option<Vec<u8>>,
-    /// No change up to this one is a tombstone.
+    /// The tombstones up to this position were removed, so the next search begins after it.
     tidied: Position,
-    /// Includes each tombstone that was removed, and has the latest of their times.
+    /// Stands in for all removed tombstones, so that later writes still beat them and know of them.
     floor: Stamp,
 }
 
@@ -86,17 +112,20 @@ struct Links {
 /// What a region knows of another, besides its [`Peer`]. The module `pages` explains sweeping and dropping.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Link {
-    /// The other region's last change that this region has swept without merging it.
+    /// This region has applied the other's deletes up to here, but may lack values.
     pub(crate) swept: Position,
-    /// The most changes that the other region had when it read a parcel that this region took.
-    read_at: Position,
-    /// No tombstone after this change of the other region was dropped.
+    /// The highest last position that the other region has had in any accepted parcel. An older parcel that still
+    /// arrives must not count as catching up. The number also goes back to the other, to show if that is an earlier copy.
+    heard: Position,
+    /// The end of the last page of the other region from which tombstones were dropped. A sender that has not applied
+    /// the deletes up to here may still send their values.
     dropped: Position,
-    /// The last change of this region that the other region has swept.
+    /// The other region has applied this region's deletes up to here.
     acknowledged: Position,
     /// By how much the other region's clock was ahead in its last parcel; none if it last sent a page instead.
     pub(crate) ahead_ms: Option<u64>,
-    /// When this region last heard that the other region had merged more, or all, of this region's changes.
+    /// When the other region last made progress with this region's changes, or had them all. If that is long ago, the
+    /// replicator from here to there is probably down.
     pub(crate) taken_at: Option<Timestamp>,
 }
 
@@ -150,7 +179,8 @@ impl Region {
         micros(now).max(self.time_seen(now).max(self.floor()) + 1)
     }
 
-    /// The time against which stamps are judged. Release 0.1.2 may have left a floor that is far ahead of the clock.
+    /// The time against which stamps are judged: the clock, unless release 0.1.2 has left a floor far ahead of it. All
+    /// writes must beat that floor, so their stamps must not count as wrong.
     fn present(&self, now: Timestamp) -> Micros {
         if self.floor() > micros(now) + SKEW_MAX { self.floor() } else { micros(now) }
     }
@@ -158,7 +188,8 @@ impl Region {
     /// The latest time in any stamp; 0 if the region is upgraded and that time is far ahead. Otherwise one stamp from a
     /// wrong clock would make all later stamps count up from it.
     fn time_seen(&self, now: Timestamp) -> Micros {
-        if self.is_upgraded && self.counts.time > self.present(now) + SKEW_MAX { 0 } else { self.counts.time }
+        let is_far_ahead = self.counts.time > self.present(now) + SKEW_MAX;
+        if self.is_upgraded && is_far_ahead { 0 } else { self.counts.time }
     }
 
     /// Whether a tombstone may be removed. A tombstone from a wrong clock stays until its time, as all writes must beat
@@ -167,12 +198,17 @@ impl Region {
         !self.is_upgraded || stamp.time <= self.present(now) + SKEW_MAX / 2
     }
 
-    /// Raises the floor to a tombstone that is being removed. Later writes include the tombstone only if the region
-    /// `has_earlier_writes`, as they would otherwise hide their conflicts with the earlier writes.
-    fn raise_floor(&mut self, to: &Stamp, has_earlier_writes: bool) {
-        let floor = self.standing.floor;
-        let seen = if has_earlier_writes { floor.including(to) } else { floor };
-        self.standing.floor = Stamp { time: floor.time.max(to.time), ..seen };
+    /// Raises the floor to a removed tombstone that all regions have confirmed. This region then has every write that
+    /// competed with the delete, so later writes may count as knowing of all that the delete knew.
+    fn raise_floor(&mut self, to: &Stamp) {
+        self.standing.floor = self.standing.floor.including(to);
+        self.raise_time_of_floor(to);
+    }
+
+    /// Raises only the floor's time, for a tombstone that goes early. Competing writes may still arrive, and their
+    /// conflicts would be hidden if later writes claimed to know of them.
+    fn raise_time_of_floor(&mut self, to: &Stamp) {
+        self.standing.floor.time = self.floor().max(to.time);
     }
 
     /// How many milliseconds the latest stamp is ahead of `now`.
@@ -197,12 +233,13 @@ impl Region {
         &self.links.seats[usize::from(other.seat)]
     }
 
-    /// At least this number of keys differ from those of another region, and lag does not explain it.
+    /// A lower bound for the keys that differ from those of another region, without lag as a cause.
     pub(crate) fn differences(&self, other: Occupant) -> usize {
         self.counts.digest.differences(other.seat)
     }
 
-    /// Whether the region may sweep a parcel of `sender`. Mere pages of a third region would be stale for ever.
+    /// Whether the region may sweep a parcel of `sender`. All third regions must send parcels, too: a page cannot show
+    /// that its sender has the dropped deletes, so its old values would be held back for ever.
     pub(crate) fn may_sweep(&self, sender: Occupant) -> bool {
         self.other_seats().all(|seat| seat == usize::from(sender.seat) || self.gets_parcels(seat))
     }
@@ -241,7 +278,7 @@ impl Region {
         self.standing.tidied
     }
 
-    /// Whether there are stamps to be given to old keys, or to be removed.
+    /// Whether keys from before the first region still need stamps, or a region that has left still has to remove its own.
     pub fn has_chores(&self) -> bool {
         self.standing.unstamped.is_some() || self.stage() == Stage::Left
     }
@@ -292,8 +329,11 @@ impl Store {
 
     /// The number of reserved keys that the store has because it is a region.
     pub fn region_keys(&self) -> u64 {
-        self.region().map_or(0, |own| {
-            2 + u64::from(own.is_upgraded) + 2 * own.counts.changes + own.counts.conflicts.min(CONFLICTS_KEPT)
+        self.region().map_or(0, |region| {
+            // The standing and the counts, the links, two keys for each change, and the conflicts.
+            2 + u64::from(region.is_upgraded)
+                + 2 * region.counts.changes
+                + region.counts.conflicts.min(CONFLICTS_KEPT)
         })
     }
 
@@ -314,8 +354,10 @@ impl Store {
     }
 
     fn stored_region(&self) -> Option<Box<Region>> {
-        let (standing, mut counts): (Standing, Counts) = (self.load(STANDING_KEY)?, self.load(COUNTS_KEY)?);
+        let standing: Standing = self.load(STANDING_KEY)?;
+        let mut counts: Counts = self.load(COUNTS_KEY)?;
         for (position, mut change) in self.changes_after(0) {
+            // A removed region's seat may have a new occupant, which does need this change.
             change.from.take_if(|from| !standing.roster.has(*from));
             counts.digest.add(position, &change);
         }
@@ -337,7 +379,7 @@ impl Store {
     }
 
     fn change_of(&self, key: &[u8]) -> Option<(Position, ChangeRecord<'_>)> {
-        let position = self.load(&twin_key(key))?;
+        let position = self.load(&position_key(key))?;
         Some((position, self.load(&change_key(position))?))
     }
 
@@ -352,14 +394,16 @@ impl Store {
 
     /// Gives a key its next change, after its value has been set or removed.
     fn record(&mut self, counts: &mut Counts, key: &[u8], stamp: Stamp, from: Option<Occupant>) {
-        let (twin, is_tombstone) = (twin_key(key), self.get(key).is_none());
-        if let Some(position) = self.load(&twin) {
+        let position_key = position_key(key);
+        let is_tombstone = self.get(key).is_none();
+        if let Some(position) = self.load(&position_key) {
             self.forget_change(counts, position);
         }
-        (counts.last, counts.time) = (counts.last + 1, counts.time.max(stamp.time));
-        (counts.changes, counts.tombstones) =
-            (counts.changes + 1, counts.tombstones + u64::from(is_tombstone));
-        self.save(&twin, &counts.last);
+        counts.last += 1;
+        counts.time = counts.time.max(stamp.time);
+        counts.changes += 1;
+        counts.tombstones += u64::from(is_tombstone);
+        self.save(&position_key, &counts.last);
         let change = ChangeRecord { stamp, is_tombstone, from, key };
         counts.digest.add(counts.last, &change);
         self.save(&change_key(counts.last), &change);
@@ -369,8 +413,8 @@ impl Store {
         let key = change_key(position);
         let change: ChangeRecord<'_> = self.load(&key).expect("each stamped key has its change");
         counts.digest.remove(&change);
-        (counts.changes, counts.tombstones) =
-            (counts.changes - 1, counts.tombstones - u64::from(change.is_tombstone));
+        counts.changes -= 1;
+        counts.tombstones -= u64::from(change.is_tombstone);
         self.discard(&key);
     }
 
@@ -392,7 +436,8 @@ fn change_key(position: Position) -> [u8; ALL.len() + 1 + size_of::<Position>()]
     key_of(b'#', &position.to_be_bytes())
 }
 
-fn twin_key(key: &[u8]) -> [u8; ALL.len() + 1 + HASH_BYTES] {
+/// The reserved key that holds the position of a key's change.
+fn position_key(key: &[u8]) -> [u8; ALL.len() + 1 + HASH_BYTES] {
     key_of(b'=', &blake3::hash(key).as_bytes()[..HASH_BYTES])
 }
 

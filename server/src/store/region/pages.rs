@@ -30,7 +30,7 @@ const _: () = assert!(
 
 impl Store {
     /// The changes after a position, for a region that this one [knows](Region::knows).
-    pub fn page(&self, own: &Region, to: Occupant, after: Position) -> Page {
+    pub fn page(&self, region: &Region, to: Occupant, after: Position) -> Page {
         let mut versions = Vec::new();
         let mut bytes = 0;
         let mut through = after;
@@ -45,7 +45,7 @@ impl Store {
                 versions.push(Version { key: change.key.into(), stamp: change.stamp, content });
             }
         }
-        let Standing { ref roster, own: from, ref peers, ref unstamped, floor, .. } = own.standing;
+        let Standing { ref roster, own: from, ref peers, ref unstamped, floor, .. } = region.standing;
         let is_last = self.changes_after(through).next().is_none();
         let end = End { merged: peers[usize::from(to.seat)].merged, floor };
         Page {
@@ -53,7 +53,7 @@ impl Store {
             from,
             to,
             after,
-            through: if is_last { own.last() } else { through },
+            through: if is_last { region.last() } else { through },
             versions,
             end: (is_last && unstamped.is_none()).then_some(end),
         }
@@ -62,18 +62,18 @@ impl Store {
     /// Like [`page`](Self::page), for an upgraded region. If it `compares`, a last page comes with the digest.
     pub fn parcel(
         &self,
-        own: &Region,
+        region: &Region,
         to: Occupant,
         after: Position,
         now: Timestamp,
         compares: bool,
     ) -> Parcel {
-        let mut parcel = Parcel::new(self.page(own, to, after), now);
-        parcel.swept = std::array::from_fn(|seat| own.swept(seat));
-        parcel.acknowledged = own.acknowledged(to.seat.into());
-        parcel.heard = own.links.seats[usize::from(to.seat)].read_at;
+        let mut parcel = Parcel::new(self.page(region, to, after), now);
+        parcel.swept = std::array::from_fn(|seat| region.swept(seat));
+        parcel.acknowledged = region.acknowledged(to.seat.into());
+        parcel.heard = region.links.seats[usize::from(to.seat)].heard;
         if compares && parcel.page.end.is_some() {
-            parcel.digest = own.counts.digest.to_bytes();
+            parcel.digest = region.counts.digest.to_bytes();
         }
         parcel
     }
@@ -81,82 +81,86 @@ impl Store {
     /// Merges a page, which is that of the parcel if there is one.
     pub(super) fn merge_page(
         &mut self,
-        own: &mut Region,
+        region: &mut Region,
         page: &Page,
         parcel: Option<&Parcel>,
         now: Timestamp,
     ) -> Outcome {
-        if let Err(refusal) = own.check_page(page, parcel, now) {
+        if let Err(refusal) = region.check_page(page, parcel, now) {
             return refusal;
         }
         let seat = usize::from(page.from.seat);
-        let (merged, swept) = (own.standing.peers[seat].merged, own.swept(seat));
+        let merged = region.standing.peers[seat].merged;
+        let swept = region.swept(seat);
+        // A page must go on from where this region is. A later one would leave a gap (R37), and one that comes late may
+        // have a value whose tombstone is gone (R38).
         let covers = |position| (page.after..=page.through).contains(&position);
-        // A page that comes late may have a value whose tombstone is gone (R38).
         if covers(merged) || parcel.is_some() && covers(swept) {
             if let Some(parcel) = parcel {
-                let link = &mut own.links.seats[seat];
-                link.read_at = link.read_at.max(parcel.swept[seat]);
+                // A sender has applied all its own deletes, so this is its last position.
+                let link = &mut region.links.seats[seat];
+                link.heard = link.heard.max(parcel.swept[seat]);
             }
-            if self.merge_versions(own, page, parcel, now) && covers(merged) {
-                own.note_merged(page, parcel, now);
+            let has_all = self.merge_versions(region, page, parcel, now);
+            if has_all && covers(merged) {
+                region.note_merged(page, parcel, now);
             } else if parcel.is_some() {
-                own.links.seats[seat].swept = swept.max(page.through);
+                region.links.seats[seat].swept = swept.max(page.through);
             }
         } else if is_on(Mutant::LatePageMerged) && page.through < merged {
-            page.versions.iter().for_each(|version| self.merge(own, version, Some(page.from), now));
+            page.versions.iter().for_each(|version| self.merge(region, version, Some(page.from), now));
         } else if is_on(Mutant::TombstoneGoesOnceAllHaveIt) {
-            let peer = &mut own.standing.peers[seat];
+            let peer = &mut region.standing.peers[seat];
             peer.confirmed = peer.confirmed.max(page.end.map_or(0, |end| end.merged));
         }
-        let (merged, through) = (own.standing.peers[seat].merged, own.swept(seat));
-        match parcel.filter(|_| merged < page.through && page.through <= through) {
-            Some(parcel) => Outcome::Swept { through, is_full: parcel.is_partial },
-            None => Outcome::Merged(merged),
-        }
+        region.outcome_of(page, parcel)
     }
 
     /// Returns whether the region now has all that the sender had put on the page.
     fn merge_versions(
         &mut self,
-        own: &mut Region,
+        region: &mut Region,
         page: &Page,
         parcel: Option<&Parcel>,
         now: Timestamp,
     ) -> bool {
         let is_partial = parcel.is_some_and(|parcel| parcel.is_partial);
-        let is_stale = own.is_stale(page, parcel) && !is_on(Mutant::StaleValueMerged);
+        let is_stale = region.is_stale(page, parcel) && !is_on(Mutant::StaleValueMerged);
         let mut is_whole = !is_partial;
         for version in &page.versions {
-            if is_stale && (self.may_be_deleted(own, version) || self.may_be_replaced(own, version)) {
+            if is_stale && (self.may_be_deleted(region, version) || self.may_be_replaced(region, version)) {
                 is_whole = false;
-            } else if is_partial && self.may_drop(own, version, now) {
-                let link = &mut own.links.seats[usize::from(page.from.seat)];
+            } else if is_partial && self.may_drop(region, version, now) {
+                let link = &mut region.links.seats[usize::from(page.from.seat)];
                 link.dropped = link.dropped.max(page.through);
-                own.raise_floor(&version.stamp, false);
-            } else if parcel.is_none() || !self.undo_early_expiry(own, version, now) {
-                self.merge(own, version, Some(page.from), now);
+                region.raise_time_of_floor(&version.stamp);
+            } else if parcel.is_none() || !self.undo_early_expiry(region, version, now) {
+                self.merge(region, version, Some(page.from), now);
             }
         }
         is_whole
     }
 
-    /// Whether a version is a tombstone that the region can do without.
-    pub(super) fn may_drop(&self, own: &Region, version: &Version, now: Timestamp) -> bool {
+    /// Whether a version is a tombstone that a full region need not store, as it knows nothing of the key.
+    pub(super) fn may_drop(&self, region: &Region, version: &Version, now: Timestamp) -> bool {
         let Version { key, stamp, content } = version;
         content.is_none()
             && self.get(key).is_none()
             && self.change_of(key).is_none()
-            && own.may_forget(stamp, now)
+            && region.may_forget(stamp, now)
     }
 }
 
 impl Region {
     /// Learns what a page says about its sender, and refuses it if no change may be taken from there.
     fn check_page(&mut self, page: &Page, parcel: Option<&Parcel>, now: Timestamp) -> Result<(), Outcome> {
-        let is_ours = page.roster.as_ref().is_none_or(|roster| self.learn(roster) == Outcome::Done);
+        if let Some(roster) = &page.roster
+            && self.learn(roster) != Outcome::Done
+        {
+            return Err(Outcome::Unfit);
+        }
         let is_shared = page.versions.iter().all(|version| self.shares(&version.key));
-        if !(is_ours && is_shared && page.to == self.standing.own && self.knows(page.from)) {
+        if !is_shared || page.to != self.standing.own || !self.knows(page.from) {
             return Err(Outcome::Unfit);
         }
         let seat = usize::from(page.from.seat);
@@ -165,50 +169,78 @@ impl Region {
             return Ok(());
         };
         let acknowledged = parcel.swept[usize::from(page.to.seat)];
-        // The sender has these numbers from committed states of this region, and a log only raises them (R42).
-        if self.is_earlier_copy()
-            || acknowledged.max(parcel.heard) > self.last()
-            || parcel.acknowledged > self.swept(seat)
-        {
-            (self.links.is_earlier_copy, self.standing.stage) = (true, Stage::Closed);
+        // The sender has these numbers from committed states of this region, and a log only raises them. So if they are
+        // higher than they are here, this region has gone back in time (R42).
+        let has_lost_own_changes = acknowledged.max(parcel.heard) > self.last();
+        let has_lost_changes_of_sender = parcel.acknowledged > self.swept(seat);
+        if self.is_earlier_copy() || has_lost_own_changes || has_lost_changes_of_sender {
+            self.links.is_earlier_copy = true;
+            self.standing.stage = Stage::Closed;
             return Err(Outcome::EarlierCopy);
         }
-        let (link, ahead_ms) = (&mut self.links.seats[seat], parcel.now.saturating_sub(now));
-        (link.acknowledged, link.ahead_ms) = (link.acknowledged.max(acknowledged), Some(ahead_ms));
+        let ahead_ms = parcel.now.saturating_sub(now);
+        let link = &mut self.links.seats[seat];
+        link.acknowledged = link.acknowledged.max(acknowledged);
+        link.ahead_ms = Some(ahead_ms);
         if ahead_ms > SKEW_MS_MAX { Err(Outcome::ClockAhead) } else { Ok(()) }
     }
 
     /// Whether this region has forgotten deletes that the sender had not applied when it read the page.
     fn is_stale(&self, page: &Page, parcel: Option<&Parcel>) -> bool {
-        let (own, sender) = (usize::from(page.to.seat), usize::from(page.from.seat));
+        let own = usize::from(page.to.seat);
+        let sender = usize::from(page.from.seat);
+        // How far the sender had applied the deletes of each region. Positions count only for the same occupant.
         let applied = |seat: usize| match parcel {
             Some(parcel) if parcel.turns[seat] == self.roster().turns()[seat] => parcel.swept[seat],
             None if seat == own => self.standing.peers[sender].confirmed,
             _ => 0,
         };
-        // A region that has joined since has never had the values of earlier tombstones.
-        applied(own) < self.tidied().min(self.acknowledged(sender))
-            || (0..REGIONS_MAX).any(|seat| applied(seat) < self.links.seats[seat].dropped)
+        // A sender that has joined later has acknowledged less, but has never had the values of the earlier tombstones.
+        let lacks_removed = applied(own) < self.tidied().min(self.acknowledged(sender));
+        let lacks_dropped = (0..REGIONS_MAX).any(|seat| applied(seat) < self.links.seats[seat].dropped);
+        lacks_removed || lacks_dropped
     }
 
+    /// Tells the replicator from where to go on.
+    fn outcome_of(&self, page: &Page, parcel: Option<&Parcel>) -> Outcome {
+        let seat = usize::from(page.from.seat);
+        let merged = self.standing.peers[seat].merged;
+        let swept = self.swept(seat);
+        match parcel {
+            Some(parcel) if merged < page.through && page.through <= swept => {
+                Outcome::Swept { through: swept, is_full: parcel.is_partial }
+            }
+            _ => Outcome::Merged(merged),
+        }
+    }
+
+    /// Notes that a whole page was merged. If it is the sender's last, this region has caught up with the sender.
     fn note_merged(&mut self, page: &Page, parcel: Option<&Parcel>, now: Timestamp) {
         let seat = usize::from(page.from.seat);
-        let (peer, link) = (&mut self.standing.peers[seat], &mut self.links.seats[seat]);
+        let peer = &mut self.standing.peers[seat];
+        let link = &mut self.links.seats[seat];
         peer.merged = page.through;
-        // A page that was read after this one has left out the keys that changed in between, so they may be missing.
-        // A page without a parcel does not say when it was read, so this goes unnoticed until its sender is upgraded.
-        let Some(end) = page.end.filter(|_| parcel.is_none() || page.through >= link.read_at) else { return };
-        let goes_on = end.merged > peer.confirmed || end.merged == self.counts.last;
-        if self.is_upgraded && (goes_on || link.taken_at.is_none()) {
+        let Some(end) = page.end else { return };
+        // If a newer parcel has arrived before, this one no longer ends at the sender's last change. That newer one has
+        // skipped the keys that changed in between, so they may be missing here. A mere page does not show this.
+        if parcel.is_some() && page.through < link.heard {
+            return;
+        }
+        let makes_progress = end.merged > peer.confirmed || end.merged == self.counts.last;
+        if self.is_upgraded && (makes_progress || link.taken_at.is_none()) {
             link.taken_at = Some(now);
         }
-        (peer.caught_up_at, peer.confirmed) = (Some(now), peer.confirmed.max(end.merged));
+        peer.caught_up_at = Some(now);
+        peer.confirmed = peer.confirmed.max(end.merged);
+        // A new region never sees the tombstones that the others have removed, but its writes must beat them, too.
         if self.stage() == Stage::Copying {
-            self.raise_floor(&end.floor, true);
+            self.raise_floor(&end.floor);
             self.counts.time = self.counts.time.max(self.floor());
         }
-        // A digest that was loaded does not know of tombstones that are gone.
-        if let Some(parcel) = parcel.filter(|_| self.tidied() <= end.merged) {
+        // A digest that was rebuilt from a checkpoint does not know that the sender still lacks a removed tombstone.
+        if let Some(parcel) = parcel
+            && self.tidied() <= end.merged
+        {
             self.counts.digest.compare(page.from.seat, end.merged, &parcel.digest);
         }
     }

@@ -7,7 +7,7 @@ use quorate_protocol::region::{Outcome, Peer, Position, Roster, Stage, Stamp, St
 use quorate_protocol::request::{Range, RangeEnd};
 
 use super::{
-    ALL, COUNTS_KEY, Counts, LINKS_KEY, Link, Links, Region, STANDING_KEY, Standing, TIDY_KEYS, twin_key,
+    ALL, COUNTS_KEY, Counts, LINKS_KEY, Link, Links, Region, STANDING_KEY, Standing, TIDY_KEYS, position_key,
 };
 use crate::mutant::{Mutant, is_on};
 use crate::store::stored::ATTRIBUTES_BYTES;
@@ -29,65 +29,70 @@ impl Store {
 
     /// Applies the step of the entry that was last passed to [`advance_applied`](Store::advance_applied).
     #[cold]
-    #[deny(clippy::wildcard_enum_match_arm)]
     pub(in crate::store) fn apply_region_step(&mut self, step: &Step, now: Timestamp) -> Outcome {
-        let Some(mut own) = self.region.take().or_else(|| self.join_regions(step)) else {
+        // The region is taken out of the store meanwhile, so that both can be changed.
+        let Some(mut region) = self.region.take().or_else(|| self.join_regions(step)) else {
             return Outcome::Unfit;
         };
-        let bytes = |Version { key, content, .. }: &Version| {
-            History::record_bytes(
-                key,
-                content.as_ref().map_or(0, |content| content.value.len() + ATTRIBUTES_BYTES),
-            )
-        };
-        self.history.make_room(self.applied, step.versions().iter().map(bytes).sum());
-        own.is_upgraded |= step.upgrades();
-        let outcome = match step {
-            Step::Tidy(_) if own.stage() == Stage::Left && !self.remove_stamps() => return Outcome::Done,
-            _ if own.stage() == Stage::Left => Outcome::Unfit,
-            Step::Join { roster, .. } | Step::Learn(roster) => own.learn(roster),
+        self.history.make_room(self.applied, step.versions().iter().map(bytes_in_history).sum());
+        region.is_upgraded |= step.upgrades();
+        if region.stage() == Stage::Left && matches!(step, Step::Tidy(_)) {
+            let has_stamps = self.remove_stamps();
+            if !has_stamps {
+                // The cluster is an ordinary one again, so the region is not put back.
+                return Outcome::Done;
+            }
+        }
+        let outcome = self.run_step(&mut region, step, now);
+        if region.stage() == Stage::Copying && region.has_caught_up_with_all() {
+            region.standing.stage = Stage::Serving;
+        }
+        // A client's version changes only the counts, like any other write.
+        if !matches!(step, Step::Put(_)) {
+            self.save(STANDING_KEY, &region.standing);
+            if region.is_upgraded {
+                self.save(LINKS_KEY, &region.links);
+            }
+        }
+        self.save(COUNTS_KEY, &region.counts);
+        self.region = Some(region);
+        outcome
+    }
+
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn run_step(&mut self, region: &mut Region, step: &Step, now: Timestamp) -> Outcome {
+        match step {
+            _ if region.stage() == Stage::Left => Outcome::Unfit,
+            Step::Join { roster, .. } | Step::Learn(roster) => region.learn(roster),
             Step::Upgrade => Outcome::Done,
             Step::SetConditions(conditions) => {
-                own.links.conditions = *conditions;
+                region.links.conditions = *conditions;
                 Outcome::Done
             }
-            Step::Dismiss(region) if *region != own.standing.own => Outcome::Unfit,
+            Step::Dismiss(occupant) if *occupant != region.standing.own => Outcome::Unfit,
             Step::Close | Step::Dismiss(_) => {
-                own.standing.stage = Stage::Closed;
+                region.standing.stage = Stage::Closed;
                 Outcome::Done
             }
-            Step::Merge(page) => self.merge_page(&mut own, page, None, now),
-            Step::Deliver(parcel) => self.merge_page(&mut own, &parcel.page, Some(parcel), now),
-            Step::Put(version) if own.stage() == Stage::Serving && own.shares(&version.key) => {
-                self.put_version(&mut own, version, now)
+            Step::Merge(page) => self.merge_page(region, page, None, now),
+            Step::Deliver(parcel) => self.merge_page(region, &parcel.page, Some(parcel), now),
+            Step::Put(version) if region.stage() == Stage::Serving && region.shares(&version.key) => {
+                self.put_version(region, version, now)
             }
             Step::Put(_) => Outcome::Unfit,
-            Step::Tidy(_) if own.standing.unstamped.is_some() => self.stamp_old_keys(&mut own),
-            Step::Tidy(through) => self.remove_tombstones(own.horizon().min(Some(*through)), &mut own, now),
+            Step::Tidy(_) if region.standing.unstamped.is_some() => self.stamp_old_keys(region),
+            Step::Tidy(through) => self.remove_tombstones(region.horizon().min(Some(*through)), region, now),
             Step::Purge(through) => {
-                self.remove_tombstones(own.swept_horizon().min(Some(*through)), &mut own, now)
+                self.remove_tombstones(region.swept_horizon().min(Some(*through)), region, now)
             }
             _ => unreachable!("the server is built with the same version of the protocol's crate"),
-        };
-        if own.stage() == Stage::Copying
-            && own.other_seats().all(|seat| own.standing.peers[seat].caught_up_at.is_some())
-        {
-            own.standing.stage = Stage::Serving;
         }
-        if !matches!(step, Step::Put(_)) {
-            self.save(STANDING_KEY, &own.standing);
-            if own.is_upgraded {
-                self.save(LINKS_KEY, &own.links);
-            }
-        }
-        self.save(COUNTS_KEY, &own.counts);
-        self.region = Some(own);
-        outcome
     }
 
     fn join_regions(&self, step: &Step) -> Option<Box<Region>> {
         let Step::Join { roster, own, is_first } = step else { return None };
         let has_keys = self.has_keys_in(&roster.prefix);
+        // Two regions with unstamped values of one key could not tell which of them wins.
         if self.shard().is_some() || has_keys && !is_first {
             return None;
         }
@@ -129,24 +134,35 @@ impl Store {
         Outcome::Done
     }
 
-    fn remove_tombstones(&mut self, through: Option<Position>, own: &mut Region, now: Timestamp) -> Outcome {
+    /// Removes the tombstones among the next few changes, as far as `through`.
+    fn remove_tombstones(
+        &mut self,
+        through: Option<Position>,
+        region: &mut Region,
+        now: Timestamp,
+    ) -> Outcome {
         let Some(through) = through else { return Outcome::Done };
-        let (confirmed, standing) = (own.horizon(), &mut own.standing);
+        let confirmed = region.horizon();
         let mut changes =
-            self.changes_after(standing.tidied).take_while(|(position, _)| *position <= through);
+            self.changes_after(region.tidied()).take_while(|(position, _)| *position <= through);
         let tombstones = changes.by_ref().take(TIDY_KEYS).filter(|(_, change)| change.is_tombstone);
-        let gone: Vec<_> =
+        let tombstones: Vec<_> =
             tombstones.map(|(at, change)| (at, Key::from_slice(change.key), change.stamp)).collect();
-        standing.tidied = standing.tidied.max(changes.next().map_or(through, |(next, _)| next - 1));
+        let reached = changes.next().map_or(through, |(next, _)| next - 1);
         drop(changes);
-        self.walked += gone.len() as u64;
-        for (position, key, stamp) in gone {
-            if own.may_forget(&stamp, now) {
-                self.forget_change(&mut own.counts, position);
-                self.discard(&twin_key(&key));
-                own.raise_floor(&stamp, Some(position) <= confirmed);
-            } else {
-                self.record(&mut own.counts, &key, stamp, None);
+        region.standing.tidied = region.tidied().max(reached);
+        self.walked += tombstones.len() as u64;
+        for (position, key, stamp) in tombstones {
+            if !region.may_forget(&stamp, now) {
+                // The tombstone gets a new position, so that a later search finds it again.
+                self.record(&mut region.counts, &key, stamp, None);
+                continue;
+            }
+            self.forget_change(&mut region.counts, position);
+            self.discard(&position_key(&key));
+            match Some(position) <= confirmed {
+                true => region.raise_floor(&stamp),
+                false => region.raise_time_of_floor(&stamp),
             }
         }
         Outcome::Done
@@ -162,20 +178,32 @@ impl Store {
     }
 }
 
+fn bytes_in_history(Version { key, content, .. }: &Version) -> usize {
+    History::record_bytes(key, content.as_ref().map_or(0, |content| content.value.len() + ATTRIBUTES_BYTES))
+}
+
 impl Region {
+    /// Merges another copy of the roster into this region's.
     pub(super) fn learn(&mut self, roster: &Roster) -> Outcome {
         let Standing { roster: known, own, stage, peers, .. } = &mut self.standing;
         let before = known.turns();
         known.merge(roster);
         for (seat, peer) in peers.iter_mut().enumerate() {
+            // What was known about the last occupant of a seat says nothing about the next.
             if known.turns()[seat] != before[seat] {
-                (*peer, self.links.seats[seat]) = (Peer::default(), Link::default());
+                *peer = Peer::default();
+                self.links.seats[seat] = Link::default();
                 self.counts.digest.reseat(seat, self.counts.last);
             }
         }
         if !known.has(*own) {
-            (*stage, self.counts) = (Stage::Left, Counts::default());
+            *stage = Stage::Left;
+            self.counts = Counts::default();
         }
         if known.id == roster.id { Outcome::Done } else { Outcome::Unfit }
+    }
+
+    fn has_caught_up_with_all(&self) -> bool {
+        self.other_seats().all(|seat| self.standing.peers[seat].caught_up_at.is_some())
     }
 }

@@ -3,6 +3,14 @@
 //! All of it follows from the log (`steps`), and is kept in three reserved keys. So checkpoints and backups have
 //! it. Only the `copy` of the slots that are leaving belongs to one process.
 //!
+//! | term | meaning |
+//! |---|---|
+//! | move | The transfer of some slots from a *source* to a *target*, in pages of keys |
+//! | release, take | The steps with which the source gives the slots up, and the target becomes their owner |
+//! | ticket | The source's proof that it has released the slots |
+//! | sweep | The removal of the keys of slots that the shard does not own, after a move or its abort |
+//! | era | A stretch of the log in which the shard's slots stay the same |
+//!
 //! # Invariants
 //!
 //! - A write changes only keys of slots that the shard owns when the write is applied (R33).

@@ -275,7 +275,7 @@ fn a_revision_that_the_offset_has_skipped_names_no_entry() {
 }
 
 #[test]
-fn the_walk_ends_although_a_queue_grows_faster_than_it_is_copied() {
+fn a_copy_ends_although_new_keys_come_faster_than_it_runs() {
     let (mut first, mut second) = two();
     let key = |at: u64| format!("{{b}}{at:06}").into_bytes();
     // Each value fills a page. The queue keeps its last eight.
@@ -300,7 +300,7 @@ fn the_walk_ends_although_a_queue_grows_faster_than_it_is_copied() {
 }
 
 #[test]
-fn a_target_has_not_owned_slots_before_their_last_page_even_if_that_is_empty() {
+fn a_target_owns_slots_only_from_their_last_page_on() {
     let (mut first, mut second) = two();
     let id = begin(&mut first, &mut second);
     let expected = second.index;

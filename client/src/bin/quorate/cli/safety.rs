@@ -23,14 +23,6 @@ pub(super) fn numbered(noun: &str, numbers: impl IntoIterator<Item = impl ToStri
     }
 }
 
-/// Returns a number of bytes with a suitable unit.
-pub(super) fn size(bytes: u64) -> String {
-    let unit = [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter().find(|(bits, _)| bytes >> bits > 0);
-    unit.map_or(format!("{bytes} B"), |(bits, name)| {
-        format!("{:.1} {name}", bytes as f64 / f64::from(1 << bits))
-    })
-}
-
 /// Describes which nodes have stored a write, and which failures it survives. `at` is a text such as ` at
 /// index 7`, or empty. `nodes` is a text that names the nodes.
 pub(super) fn safety(receipt: &Receipt, at: &str, nodes: &str) -> String {

@@ -14,6 +14,7 @@ use quorate_client::redis::resp::{Answers, Bytes, Reply};
 use quorate_client::{Client, ValueKind};
 use quorate_command_line::database::{Database, shown};
 use quorate_command_line::escapes::escaped;
+use quorate_command_line::size;
 use quorate_protocol::limits::{DEADLINE_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_protocol::user::is_reserved;
 use serde_json::{Value as Json, json};
@@ -24,7 +25,7 @@ use super::{Import, may_concern_one_line};
 use crate::cli::arguments::{Format, RedisSource};
 use crate::cli::exit::{Exit, Failure, exit_of, printed, say, say_for_now, say_progress};
 use crate::cli::lines::{Attributes, Pair};
-use crate::cli::safety::{count, size};
+use crate::cli::safety::count;
 use crate::cli::{output, without_proxy};
 
 /// About how many keys a page of `SCAN` has.
@@ -141,7 +142,7 @@ impl Copier {
             out,
             "{verdict}\n{obstacles}would write {} with {}, and skip {skipped}",
             count(keys, "key"),
-            size(bytes)
+            size::text(bytes)
         )?;
         Ok(self.list_skipped(out)?)
     }

@@ -9,6 +9,7 @@ use quorate_client::{Error, Regions};
 use quorate_command_line::database;
 use quorate_command_line::duration;
 use quorate_command_line::escapes::escaped;
+use quorate_command_line::size;
 use quorate_protocol::region::{Conflict, Region, Roster, Stamp};
 use serde_json::{Map, Value as Json};
 
@@ -16,7 +17,6 @@ use super::super::arguments::Format;
 use super::super::exit::{Exit, Failure, say};
 use super::super::lines::insert_bytes;
 use super::super::output::{RAW_OR_JSON, table};
-use super::super::safety::size;
 use super::access::Access;
 
 /// How much of a value the table shows.
@@ -78,7 +78,7 @@ fn row(conflict: &Conflict, roster: &Roster) -> [String; 5] {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let ago = duration::text(Duration::from_secs(now.saturating_sub(conflict.found_at / 1000)));
     let lost = value(conflict).map_or("(a delete)".into(), |value| match value.len() > SHOWN_BYTES {
-        true => format!("{}… ({})", escaped(&value[..SHOWN_BYTES]), size(conflict.lost_bytes.into())),
+        true => format!("{}… ({})", escaped(&value[..SHOWN_BYTES]), size::text(conflict.lost_bytes.into())),
         false => escaped(value),
     });
     let name = |stamp: &Stamp| match writer(stamp, roster) {

@@ -5,6 +5,7 @@
 mod access;
 mod change;
 mod conflicts;
+mod findings;
 pub(super) mod leaderless;
 mod overview;
 

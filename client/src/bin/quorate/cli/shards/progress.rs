@@ -5,9 +5,10 @@ use std::time::Instant;
 
 use quorate_client::internal::lock;
 use quorate_client::{MoveProgress, MoveStage};
+use quorate_command_line::size;
 
 use super::super::exit::{say, say_for_now, say_progress};
-use super::super::safety::{count, size};
+use super::super::safety::count;
 use super::move_words;
 
 pub(super) struct Progress {
@@ -22,7 +23,7 @@ impl Progress {
 
     pub(super) fn show(&self, step: &MoveProgress) {
         let (what, keys) = (move_words(step.from, step.to, &step.slots), count(step.keys, "key"));
-        let copied = format!("{keys}, {}", size(step.bytes));
+        let copied = format!("{keys}, {}", size::text(step.bytes));
         let line = match step.stage {
             MoveStage::Moved => {
                 lock(&self.moved).push(step.clone());

@@ -27,6 +27,7 @@ use quorate_client::{
     Builder, Client, Configuration, Error, ErrorKind, Health, NodeId, NodeSet, NodeStatus, Obstacle, Problem,
     ProblemKind, Reason, Refusal, Role, Status, Timings,
 };
+use quorate_command_line::wrap;
 use quorate_protocol::ClusterId;
 use serde_json::Value as Json;
 use smol::{Timer, future};
@@ -327,19 +328,6 @@ fn obstacle(obstacle: Obstacle) -> &'static str {
 /// Wraps text into lines of at most [`COLUMNS`] characters. A longer word is not broken. The first line
 /// begins with the label, and all other lines are indented by its width.
 pub(super) fn wrapped(label: &str, text: &str) -> String {
-    let indent = label.chars().count();
-    let (mut lines, mut column) = (label.to_owned(), indent);
-    for word in text.split_whitespace() {
-        let width = word.chars().count();
-        if column > indent && column + 1 + width > COLUMNS {
-            lines += &format!("\n{:indent$}", "");
-            column = indent;
-        } else if column > indent {
-            lines.push(' ');
-            column += 1;
-        }
-        lines += word;
-        column += width;
-    }
-    lines + "\n"
+    let words: Vec<_> = text.split_whitespace().collect();
+    wrap::wrapped(&format!("{label}{}", words.join(" ")), COLUMNS, label.chars().count())
 }

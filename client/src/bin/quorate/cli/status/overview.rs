@@ -6,8 +6,9 @@ use std::io::Write;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{ContentArrangement, Table};
 use quorate_client::internal::{self, Depth, join_all};
-use quorate_client::shards::overview::{Flaw, FlawKind, Seen, Survey};
+use quorate_client::shards::overview::{ClusterReport, Flaw, FlawKind, Survey};
 use quorate_client::{Client, Error, ErrorKind, Role};
+use quorate_command_line::size;
 use quorate_protocol::ClusterId;
 use quorate_protocol::shard::{Location, Move, Report, ShardId, Slots, Standing, State};
 use serde_json::{Value as Json, json};
@@ -15,7 +16,7 @@ use serde_json::{Value as Json, json};
 use super::super::arguments::{Arguments, Format};
 use super::super::builder;
 use super::super::exit::{Exit, Failure};
-use super::super::safety::{count, numbered, size};
+use super::super::safety::{count, numbered};
 use super::super::shards::{move_json, move_words};
 use super::summary::{self, answers};
 use super::{COLUMNS, QueriedServer, details, releases, supported, survey, wrapped};
@@ -111,7 +112,7 @@ pub(in crate::cli) async fn show_shards(
 ) -> Result<(), Failure> {
     let found = supported(internal::survey(client, Depth::Full).await)?;
     let found = found.unwrap_or_else(|| Survey::new(Vec::new(), Vec::new()));
-    let number = found.seen.first().map_or(1, Seen::shard);
+    let number = found.seen.first().map_or(1, ClusterReport::shard);
     let overview = Overview::ask(arguments, token, found).await;
     let text = match (arguments.format, number) {
         (Format::Json, _) => format!("{}\n", overview.json()),
@@ -148,7 +149,7 @@ impl Overview {
 
     /// Asks the nodes of each shard.
     async fn ask(arguments: &Arguments, token: Option<&str>, found: Survey) -> Self {
-        let named = found.seen.iter().filter(|seen| !seen.named.is_empty()).map(Seen::shard);
+        let named = found.seen.iter().filter(|seen| !seen.named.is_empty()).map(ClusterReport::shard);
         let ids =
             found.shards().map(|(id, _)| id).chain(named.filter(|id| found.cluster_of_shard(*id).is_some()));
         let mut shards: Vec<_> =
@@ -170,7 +171,7 @@ impl Overview {
     }
 
     pub(super) fn shard_of(&self, cluster: Option<ClusterId>) -> Option<ShardId> {
-        self.survey.seen.iter().find(|seen| Some(seen.report.cluster) == cluster).map(Seen::shard)
+        self.survey.seen.iter().find(|seen| Some(seen.report.cluster) == cluster).map(ClusterReport::shard)
     }
 
     fn worst_flaw(&self) -> Option<FlawKind> {
@@ -278,7 +279,7 @@ impl Overview {
                 id.to_string(),
                 slots.len().to_string(),
                 report.as_ref().map_or("?".into(), |report| report.keys.to_string()),
-                shard.memory_bytes().map_or("?".into(), size),
+                shard.memory_bytes().map_or("?".into(), size::text),
                 answers(&shard.nodes)
                     .next()
                     .map_or("?".into(), |answer| answer.status.view().quorums.quorum().to_string()),
@@ -331,7 +332,7 @@ impl Shard {
     fn new(found: &Survey, id: ShardId) -> Option<Self> {
         let mut location = found.map.as_ref()?.location(id)?.clone();
         let report = match (found.cluster_of_shard(id), found.silence(id)) {
-            (Some(Seen { report, .. }), _) => {
+            (Some(ClusterReport { report, .. }), _) => {
                 (location.cluster, location.addresses) = (report.cluster, report.addresses.clone());
                 Ok(report.clone())
             }

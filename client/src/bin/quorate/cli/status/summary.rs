@@ -5,12 +5,13 @@ use std::time::Duration;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{ContentArrangement, Table};
 use quorate_client::{Error, NodeSet, Obstacle, Problem, ProblemKind, Role};
+use quorate_command_line::size;
 use quorate_protocol::ClusterId;
 use quorate_protocol::handshake::NodeAddress;
 use quorate_protocol::response::{CheckpointTransfer, FollowerStatus, Status};
 use quorate_protocol::room::Lack;
 
-use super::super::safety::{count, nodes as nodes_words, size};
+use super::super::safety::{count, nodes as nodes_words};
 use super::lost_data::LostData;
 use super::rows::{NodeState, Row, rows};
 use super::slow::Slow;
@@ -223,7 +224,7 @@ impl<'a> Cluster<'a> {
             return (Verdict::HasProblems, format!("takes only writes that fit: {full_disks}; {leads}"));
         }
         if leader.obstacle.is_some() {
-            let full = format!("memory full at node {}, with {} left", leader.node, size(memory_left));
+            let full = format!("memory full at node {}, with {} left", leader.node, size::text(memory_left));
             return (Verdict::HasProblems, format!("takes only writes that fit: {full}; {leads}"));
         }
         // The leader reports on all members. So a server without a known node is no problem of the cluster.

@@ -5,7 +5,8 @@ use std::time::Duration;
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 
-use super::super::safety::size;
+use quorate_command_line::size;
+
 use super::rows::Row;
 use super::summary::time;
 
@@ -30,7 +31,7 @@ pub(super) fn text(rows: &[Row<'_>]) -> String {
             cell(timings.commit),
             slowest
                 .map_or_else(String::new, |link| format!("{} to node {}", cell(link.round_trip), link.node)),
-            timings.space.free_bytes.map_or_else(String::new, size),
+            timings.space.free_bytes.map_or_else(String::new, size::text),
         ]);
     }
     if table.is_empty() { String::new() } else { format!("{table}\n") }
