@@ -95,7 +95,7 @@ pub fn with_token(client: &Client, token: &str, is_bound: bool) -> Result<(Clien
     Ok((new, driver))
 }
 
-/// Whether a node of the cluster at the named addresses now belongs to another one, as after a restore.
+/// Whether most nodes of the cluster at the named addresses now belong to another one, as after a restore.
 pub fn is_replaced(client: &Client) -> bool {
     client.handle.shared.is_replaced()
 }

@@ -30,9 +30,11 @@ impl Route {
         foreign.map(|server| server.address.to_string()).collect()
     }
 
-    /// Whether a node of the client's cluster now belongs to another one, as after a restore.
+    /// Whether most nodes of the client's cluster now belong to another one, as after a restore. A few say nothing, as
+    /// the addresses of removed nodes may be in use again.
     pub(crate) fn is_replaced(&self) -> bool {
-        self.servers.iter().any(|server| server.node.is_some() && is_foreign(server))
+        let nodes = || self.servers.iter().filter(|server| server.node.is_some());
+        nodes().filter(|server| is_foreign(server)).count() * 2 > nodes().count()
     }
 
     /// Whether the client could still find a better cluster than that of the server at `index`. For that it must be bound

@@ -453,13 +453,14 @@ fn a_node_that_has_not_formed_is_no_reason_to_pass_over_a_cluster() {
 }
 
 #[test]
-fn a_cluster_counts_as_replaced_once_one_of_its_own_nodes_is_foreign() {
+fn a_cluster_counts_as_replaced_once_most_of_its_own_nodes_are_foreign() {
     let mut route = route(&["host1:7401", "stranger:1"]);
     route.note_welcome(0, &formed(1, Some(1))).unwrap();
     let refusal = route.note_welcome(1, &Welcome { cluster_id: Some(ClusterId([2; 16])), ..formed(1, None) });
     let error = Error::HelloRefused { server: "host".into(), refusal: refusal.unwrap_err() };
-    route.note_connection_loss(1, Some(error.clone()), Instant::now());
-    assert!(!route.is_replaced());
-    route.note_connection_loss(0, Some(error), Instant::now());
+    for index in 0..3 {
+        assert!(!route.is_replaced());
+        route.note_connection_loss(index, Some(error.clone()), Instant::now());
+    }
     assert!(route.is_replaced());
 }

@@ -133,7 +133,12 @@ impl Users {
     }
 
     async fn refresh(&self, user: &Rc<User>) {
-        let Err(error) = user.refresh().await else { return };
+        let Err(error) = user.refresh().await else {
+            if !user.knows_cluster.get() {
+                user.check(self.timeout()).await;
+            }
+            return;
+        };
         // The error needs all known nodes to refuse, but a restore often leaves one of them dead.
         if error.reason() == Reason::ClusterReplaced || is_replaced(&user.client) {
             user.knows_cluster.set(false);
