@@ -91,7 +91,8 @@ pub(crate) fn recommended(report: &Report) -> Vec<AnswerRow> {
     rows
 }
 
-/// Returns m if the report has both n = 1 and n = m, and no fault has shown what speaks against them.
+/// Returns the number of replicas, if the report has both the smallest and the largest quorum, and no fault has shown
+/// what speaks against them.
 pub(crate) fn replicas_with_hidden_risks(report: &Report) -> Option<u8> {
     let cases = &report.plan.cases;
     let replicas = cases.first()?.replicas;

@@ -6,7 +6,7 @@ use crate::model::figures::{Limit, READ_P99, WRITE_P99};
 use crate::model::report::{Disk, Report};
 
 /// The machine was busy if other programs or its host took more than this fraction of its processor time.
-const BUSY_SHARE: f64 = 0.1;
+pub(super) const BUSY_SHARE: f64 = 0.1;
 
 pub(crate) enum Caveat<'a> {
     DebugBuild,

@@ -26,8 +26,3 @@ pub(crate) fn why(row: &Row<'_>, figure: &Figure) -> Option<Missing> {
         _ => Missing::TooFew,
     })
 }
-
-/// Whether a fault made over a hundredth of the calls fail. The answered ones then have a flattering tail.
-pub(crate) fn tail_has_failed(row: &Row<'_>) -> bool {
-    !row.case.faults.is_empty() && row.failed() * 100 > row.calls()
-}

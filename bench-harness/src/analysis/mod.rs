@@ -1,7 +1,7 @@
 //! What follows from reports: what each case costs, what changed between two reports, and what a cluster
 //! would do.
 //!
-//! Each threshold and each verdict is here, and yields a plain value. The [views](crate::views) find words for it.
+//! Verdicts, troubles and caveats are decided here, as plain values. The [views](crate::views) find words for them.
 
 pub(crate) mod advice;
 pub(crate) mod answer;
@@ -9,6 +9,7 @@ pub(crate) mod builds;
 pub(crate) mod caveats;
 pub mod compare;
 pub(crate) mod costs;
+pub(crate) mod effects;
 pub mod fail_if;
 pub mod merge;
 pub(crate) mod missing;

@@ -7,7 +7,7 @@ use crate::model::statistics::median;
 use crate::model::units::counted;
 
 /// The processors may have limited a rate if they worked for more than this part of the time.
-const BUSY_SHARE: f64 = 0.8;
+const SATURATED_SHARE: f64 = 0.8;
 
 /// A case, beside the first of those with the same load.
 pub(crate) struct Line<'a> {
@@ -110,6 +110,6 @@ impl CpuUse {
     }
 
     pub(crate) fn may_be_limit(&self) -> bool {
-        self.all.max(self.harness) > BUSY_SHARE
+        self.all.max(self.harness) > SATURATED_SHARE
     }
 }

@@ -35,7 +35,8 @@ impl<'a> Totals<'a> {
     }
 }
 
-/// With faults, the table has the lost writes. Other replication models may discard writes.
+/// Whether all replicas were checked, and had all writes. A run with faults does not count, as the table has its lost
+/// writes. Nor does one of another replication model, which may discard writes.
 fn is_whole(run: &Run) -> bool {
     let is_checked = run.verified.as_ref().is_some_and(|verified| verified.unchecked.is_empty());
     is_checked && !run.has_lost() && run.case.faults.is_empty() && run.style.is_none()

@@ -54,9 +54,9 @@ pub(crate) enum Trouble<'a> {
         node: u8,
         lag_us: u64,
     },
-    /// A closed loop sends nothing during a stall, which hides it from the percentiles.
     Stall {
         us: u64,
+        /// A closed loop sends nothing during a stall, which hides it from the percentiles.
         is_hidden: bool,
     },
     NewLeader {
@@ -115,7 +115,7 @@ pub(crate) fn all(report: &Report) -> Vec<Finding<'_>> {
     CHECKS.iter().filter_map(of_kind).collect()
 }
 
-/// The troubles without a few failed calls, which the [totals](super::totals) have anyway.
+/// Like [`all`], but omits failed calls unless the system was overloaded. The [totals](super::totals) have them anyway.
 pub(crate) fn unexpected(report: &Report) -> Vec<Finding<'_>> {
     let mut findings = all(report);
     if !is_overloaded(report) {

@@ -116,7 +116,7 @@ pub(super) fn survivals(report: &Report) -> Vec<String> {
 }
 
 /// Adds a table of what a write costs at each n once the fastest follower is gone.
-pub(super) fn bad_day(document: &mut Document, report: &Report) {
+pub(super) fn without_fastest_follower(document: &mut Document, report: &Report) {
     let rows = answer::rows(report);
     if rows.iter().all(|row| row.degraded_p50_us.is_none())
         || report.plan.cases.iter().all(|case| !case.faults.is_empty())
@@ -142,7 +142,7 @@ pub(super) fn bad_day(document: &mut Document, report: &Report) {
     document.sections(caption, &header, vec![(String::new(), lines)]);
 }
 
-/// Names the section, as a failover takes longer over slower links.
+/// Says how soon writes go on after the leader fails. Names the section, as a failover takes longer over slower links.
 fn failover(row: &AnswerRow) -> Option<String> {
     let after = |(stop, how): (Option<Stop>, &str)| {
         Some(format!(

@@ -62,7 +62,7 @@ pub(super) fn write(document: &mut Document, report: &Report, rows: &[Row<'_>]) 
     sections(rows).for_each(|rows| table(document, report, rows));
     document.add(Block::Folded("Summary in full".to_owned(), summary::figures(report, Detail::Full)));
     timeline::write(document, rows);
-    advice::bad_day(document, report);
+    advice::without_fastest_follower(document, report);
     let groups = answer::groups(report);
     let at_risk = advice::on_one_disk(&groups);
     document.list(groups.iter().filter_map(advice::waits).chain(advice::survivals(report)).chain(at_risk));

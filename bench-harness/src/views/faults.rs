@@ -3,7 +3,7 @@
 use super::document::Document;
 use super::overview::{Column, cell};
 use crate::analysis::answer;
-use crate::analysis::missing::tail_has_failed;
+use crate::analysis::effects::{CatchUp, Loss, tail_has_failed};
 use crate::analysis::outages::Outages;
 use crate::analysis::rows::{Row, rows};
 use crate::model::figures::{CATCH_UP, Figure, LAG_MAX, LOST_WRITES, READ_P99, WRITE_P50, WRITE_P99};
@@ -69,25 +69,21 @@ fn downtime(row: &Row<'_>) -> Option<String> {
     Some(if row.ends_stopped() { format!("over {longest}") } else { longest })
 }
 
-/// None if the harness sees no followers.
 fn catch_up(row: &Row<'_>) -> Option<Cell> {
-    row.figure(&LAG_MAX)?;
-    let has_ended = row.runs.iter().all(|run| run.effects.last().is_none_or(|effect| effect.is_end()));
-    Some(match row.catch_up_s() {
-        Some(f64::INFINITY) => Cell::Remark("unfinished".to_owned()),
-        Some(seconds) => Cell::Number(CATCH_UP.show(seconds)),
-        None if has_ended => Cell::Remark("not needed".to_owned()),
-        None => Cell::Remark("fault ongoing".to_owned()),
+    Some(match CatchUp::of(row)? {
+        CatchUp::Took { seconds } => Cell::Number(CATCH_UP.show(seconds)),
+        CatchUp::Unfinished => Cell::Remark("unfinished".to_owned()),
+        CatchUp::NotNeeded => Cell::Remark("not needed".to_owned()),
+        CatchUp::FaultOngoing => Cell::Remark("fault ongoing".to_owned()),
     })
 }
 
 fn lost_writes(row: &Row<'_>) -> Cell {
-    let lacks_writes = row.runs.iter().flat_map(|run| &run.verified).any(|verified| verified.lost > 0);
-    match row.lost_writes() {
-        _ if lacks_writes => Cell::Number(format!("{} LOST", row.shown(&LOST_WRITES))),
-        _ if row.runs.iter().any(|run| run.has_lost()) => Cell::Remark(row.verified()),
-        _ if row.runs.iter().any(|run| run.verified.is_none()) => Cell::Remark("not checked".to_owned()),
-        lost => Cell::Number(show_count(lost.unwrap_or(0))),
+    match Loss::of(row) {
+        Loss::WithDisks { writes } => Cell::Number(show_count(writes)),
+        Loss::Unexplained => Cell::Number(format!("{} LOST", row.shown(&LOST_WRITES))),
+        Loss::ReplicasDiffer => Cell::Remark(row.verified()),
+        Loss::NotChecked => Cell::Remark("not checked".to_owned()),
     }
 }
 

@@ -11,7 +11,7 @@ use crate::analysis::rows::Row;
 use crate::model::figures::{self, Figure, Series};
 use crate::model::report::Percentile::{Max, P50, P99, P99_9};
 use crate::model::report::Report;
-use crate::model::statistics::{PAIRS_MIN, Spread};
+use crate::model::statistics::{PAIRS_MIN, Spread, median};
 use crate::model::units::NOT_MEASURED;
 
 /// Stands for a percentile that has too few values beyond it.
@@ -104,17 +104,18 @@ fn columns(report: &Report, question: Question, group: &Group<'_>, line: &Line<'
     columns.extend(of_goal(report, &usual).into_iter().map(|judged| titled(&judged.name(), judged)));
     // An open loop that is sustained only repeats the rate that was asked for.
     let has_own_rate = row.is_closed() || row.often(|run| !run.keeps_up());
-    let highest =
-        Detail::Brief.cell(Spread::of(&line.highest_rates), |rate| figures::WRITES_PER_S.shown(rate));
-    let writes = (has_own_rate && row.case.load.reads < 1.0).then(|| row.shown(&figures::WRITES_PER_S));
+    let shown = |rate| figures::WRITES_PER_S.shown(rate);
+    let highest = median(&line.highest_rates).map(shown);
+    let shows_writes = has_own_rate && row.case.load.reads < 1.0;
+    let writes = if shows_writes { row.figure(&figures::WRITES_PER_S).map(shown) } else { None };
     // The rate of an overloaded case is itself the maximum.
-    let is_repeated = writes.as_ref() == Some(&highest) && !row.is_closed();
+    let highest = if writes == highest && !row.is_closed() { None } else { highest };
     columns.extend([
-        ("writes/s".to_owned(), writes),
+        ("writes/s".to_owned(), writes.map(|rate| rate.to_string())),
         titled("median read", figures::READ_P50),
         ("reads/s".to_owned(), has_own_rate.then(|| row.shown(&figures::READS_PER_S))),
         titled("read p99", figures::READ_P99),
-        ("max writes/s".to_owned(), (!is_repeated).then_some(highest)),
+        ("max writes/s".to_owned(), highest.map(|rate| rate.to_string())),
     ]);
     columns
 }

@@ -1,4 +1,4 @@
-//! Remarks that are printed with the results of a report: failures, and the faults that the harness caused.
+//! Remarks that are printed with the results of a report: all warnings in their order, and what happened in single runs.
 
 use super::caveats::caveats;
 use super::charts::fault_in_words;
@@ -11,6 +11,9 @@ use crate::model::units::{counted, named_nodes, show_bytes, show_count, show_sec
 
 /// If a fault stopped writes for more than this many seconds, the remark on the fault says for how long.
 const STOPPED_MIN_S: f64 = 0.05;
+
+/// A shorter catch-up would be shown as a rounding error, so the remark says "at once".
+const CATCH_UP_MIN_S: f64 = 0.05;
 
 /// All troubles and caveats. The worst comes first.
 pub(super) fn warnings(report: &Report) -> Vec<String> {
@@ -219,7 +222,7 @@ pub(super) fn catch_up(catch_up: &CatchUp) -> String {
         show_seconds(catch_up.t_s)
     );
     match catch_up.drained_s {
-        Some(drained) if drained < 0.05 => format!("{behind} and caught up at once"),
+        Some(drained) if drained < CATCH_UP_MIN_S => format!("{behind} and caught up at once"),
         Some(drained) => format!("{behind} and from then caught up within {}", show_seconds(drained)),
         None => format!("{behind} and had not caught up when the run ended"),
     }

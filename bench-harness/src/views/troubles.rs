@@ -11,7 +11,7 @@ pub fn troubles(report: &Report) -> Vec<String> {
     troubles::all(report).iter().map(sentence).collect()
 }
 
-/// The troubles without what the summary has anyway.
+/// The troubles without the failed calls that [`outcome`] already reports.
 pub(super) fn unexpected(report: &Report) -> Vec<String> {
     troubles::unexpected(report).iter().map(sentence).collect()
 }
@@ -112,6 +112,7 @@ pub(super) fn outcome(report: &Report) -> Option<String> {
         None if totals.failed > 0 => format!("{failed} of {calls} calls{scope} failed."),
         None => format!("All {calls} calls{scope} succeeded."),
     };
+    // The runs with destroyed disks may have lost writes, so the sentence then speaks only of the counted calls.
     let verified = match totals.is_verified {
         true if report.runs.iter().any(|run| run.case.destroyed_disks() > 0) => {
             " No replica lost one of them."

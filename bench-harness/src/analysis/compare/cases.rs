@@ -7,16 +7,13 @@
 use std::time::Duration;
 
 use super::Remark;
+use crate::analysis::caveats::BUSY_SHARE;
 use crate::model::grouping::group_by;
 use crate::model::plan::{Case, Fault, LeaderSettings, System};
 use crate::model::report::{Report, Run};
 use crate::model::units::{counted, format_duration};
 
 use crate::model::statistics::median;
-
-/// If other programs used at least this fraction of the machine's processor time during the runs of a case,
-/// the comparison says so.
-const BUSY_MACHINE_CPU_SHARE: f64 = 0.1;
 
 /// All runs of one case in one report.
 #[derive(Debug)]
@@ -100,7 +97,7 @@ impl<'a> Repeats<'a> {
             )));
         }
         let others: Vec<_> = self.runs.iter().filter_map(|run| run.others_share).collect();
-        if let Some(share) = median(&others).filter(|share| *share >= BUSY_MACHINE_CPU_SHARE) {
+        if let Some(share) = median(&others).filter(|share| *share >= BUSY_SHARE) {
             remarks.push(Remark::note(format!(
                 "other programs used {:.0} % of the machine during the runs of {name}",
                 share * 100.0

@@ -72,7 +72,7 @@ fn title_and_rest(report: &Report) -> (String, Vec<String>) {
     }
     let Answer { events, conclusion, figures } = &mut answer;
     let main_parts = match question {
-        Question::Quorums | Question::Receipts if report.runs.is_empty() => [None, None],
+        Question::Quorums | Question::Receipts if answer::groups(report).is_empty() => [None, None],
         Question::Quorums | Question::Receipts => [conclusion.first_mut(), figures.first_mut()],
         // Each need has its own best model, and a title would favour one.
         Question::Models => [None, None],
