@@ -141,8 +141,8 @@ fn assign_seats(roster: &mut Roster, clusters: &[Named], reports: &[Report]) -> 
 fn is_half_removed(report: &Report, occupant: Occupant, all: &[Report]) -> bool {
     match state(report) {
         Some(state) => state.stage == Stage::Closed || state.own != occupant,
-        // It has left, but others still hold a position for it. It would number its changes from 1 again, and they
-        // would skip all up to that position.
+        // It is no region, but others have merged its changes. If it joined again, its positions would begin at 1, and the
+        // others would skip as many as they have merged.
         None => all.iter().filter_map(|other| state(other)?.peer(occupant)).any(|peer| peer.merged > 0),
     }
 }

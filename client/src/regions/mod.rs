@@ -8,7 +8,7 @@
 //! |---|---|
 //! | roster | The list of the regions. Each region has a copy, and copies merge in any order |
 //! | seat | A region's number in the roster. After a removal, another region may get it |
-//! | occupant | A seat, and how often it has changed hands. Unlike a seat or a name, it never stands for a second region |
+//! | occupant | A seat and its *turn*, which rises when it is taken or left. Unlike a seat or a name, it never stands for a second region |
 //! | change, position | The latest version of a shared key, and its number among the changes of its region |
 //! | page, parcel | Some consecutive changes. A parcel is a page with the facts that let its receiver check it |
 //! | report, survey | What a cluster says about itself. A survey is a report with the cluster's problems |

@@ -17,7 +17,8 @@ use crate::model::error::{Error, ErrorKind};
 enum LastWrites {
     /// It sends them before it leaves.
     Drained(Drain),
-    /// They are given up: the region does not answer, has lost its data, or runs on an earlier copy.
+    /// They are given up: the region does not answer, has lost its data, or runs on an earlier copy. The first and
+    /// the last case need `--force`.
     Lost(Loss),
     /// There are none, as the cluster has never joined.
     NeverJoined,
@@ -92,6 +93,7 @@ impl<'a> Removal<'a> {
         let report = match &self.reports[self.leaving] {
             Ok(report) => report,
             // A region that refuses this client still runs, and would go on taking writes that reach nobody.
+            // The caller also refuses if any node of it answers, though none leads.
             Err(error) if self.is_forced && error.kind() != ErrorKind::Refused => {
                 return Ok(LastWrites::Lost(loss));
             }
@@ -157,6 +159,7 @@ fn is_earlier_copy(survey: &Survey) -> bool {
 /// Treats a cluster as no region if it is not the one that its name says. Old addresses may lead to another of these
 /// regions, or to a cluster that shares keys with other regions by now.
 fn forget_foreign_states(clusters: &[Named], reports: &mut [Result<Report, Error>]) {
+    // The cluster that the operator has named comes first, so it says which roster is meant.
     let roster_id = reports.iter().flatten().find_map(state).map(|state| state.roster.id);
     for ((name, _), report) in clusters.iter().zip(reports) {
         let Ok(report) = report else { continue };

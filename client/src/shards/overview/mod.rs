@@ -7,9 +7,10 @@
 //! |---|---|
 //! | member | A cluster that the merged map lists as a shard |
 //! | restored | A shard that was made from a backup. It serves nothing until a repair |
-//! | copy | A restored shard whose original still runs |
-//! | replaced | A shard whose number a repair has given to another cluster |
-//! | repair | The command that mends all flaws |
+//! | copy | A restored shard whose original still runs, or a second cluster that serves a shard's keys |
+//! | replaced | A shard whose number a repair has given to another cluster. That is a flaw while it still serves |
+//! | retired | A replaced shard that serves nothing |
+//! | repair | Puts restored or empty clusters in place of lost shards, stops replaced ones, and aligns users and addresses |
 //!
 //! # Invariants
 //!

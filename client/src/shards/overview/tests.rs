@@ -88,7 +88,7 @@ fn neither_flaws_nor_plans_depend_on_the_order_of_the_answers() {
 }
 
 #[test]
-fn a_repair_mends_all_flaws_and_replaces_only_lost_shards() {
+fn a_repair_replaces_only_lost_shards() {
     for seed in 0..SEEDS {
         let random = &mut Rng::with_seed(seed);
         let (running, restored) = history(random);

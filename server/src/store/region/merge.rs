@@ -2,7 +2,7 @@
 //!
 //! A write gets its stamp when it is applied: the time in its entry, or just above the latest that the store has
 //! seen. The higher time wins, then the higher writer, then a tombstone. A merge is a *conflict* if the winner's
-//! stamp does not include the loser, and the two have different values.
+//! stamp does not include the loser. An upgraded region also requires different values.
 
 use quorate_protocol::extension::{Action, Expiry, Timestamp};
 use quorate_protocol::region::{
@@ -154,7 +154,7 @@ impl Store {
         }
         let key = &version.key[..];
         let target = Target { index: self.applied, now, hash: self.map.hash(key), key };
-        // An expiry keeps the stamp of its value. Watchers are told which of the two has removed a key.
+        // An expiry keeps the stamp of its value. Watchers are told whether a key has expired or was deleted.
         let is_expiry = rivals.is_some_and(|Rivals { winner, loser }| winner.rank(true) == loser.rank(true));
         match &version.content {
             Some(Content { kind, deadline, value }) if wins => {

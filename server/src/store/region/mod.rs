@@ -9,7 +9,7 @@
 //! | seat | A region's number in the roster, and its index in the arrays here |
 //! | page, parcel | Some consecutive changes. A parcel is a page with the facts that let its receiver check it |
 //! | floor | The time of the latest tombstone that was removed. A value at or below it may be a deleted one |
-//! | upgraded | Whether the region follows the rules for parcels. See the end of this text |
+//! | upgraded | Whether the region follows the rules for parcels. See "Storage" |
 //!
 //! Positions say how far two regions have come with each other. Seen from this region:
 //!
@@ -18,8 +18,9 @@
 //! | This region has applied the other's, up to | *merged* | *swept* |
 //! | The other has applied this region's, up to | *confirmed* | *acknowledged* |
 //!
-//! The columns differ only while a region lacks memory, which `pages` explains. A tombstone can go once all other regions
-//! have confirmed it. That limit is the *horizon*, and *tidied* is how far the removal has come.
+//! The columns differ mainly during and after a lack of memory, which `pages` explains. A tombstone can go once all other
+//! regions have confirmed it, and its time of keeping is over. The confirmed limit is the *horizon*,
+//! and *tidied* is how far the removal has come.
 //!
 //! `merge` gives a key its next version, `pages` exchanges changes with other regions, and `steps` applies the log's
 //! entries. `digest` finds regions that differ, and `sizes` predicts the memory of all this.

@@ -221,8 +221,8 @@ impl Region {
         let link = &mut self.links.seats[seat];
         peer.merged = page.through;
         let Some(end) = page.end else { return };
-        // If a newer parcel has arrived before, this one no longer ends at the sender's last change. That newer one has
-        // skipped the keys that changed in between, so they may be missing here. A mere page does not show this.
+        // This parcel is outdated, as a newer one has arrived. Keys that were written since have moved past its end, so this
+        // region has not caught up. A page without a parcel does not show that.
         if parcel.is_some() && page.through < link.heard {
             return;
         }

@@ -142,7 +142,7 @@ impl<'a> Overlay<'a> {
         Self { snapshot, entries: IndexMap::new(), missed: None, bytes_written: 0 }
     }
 
-    /// The leader's time, which stands still during a group. The clock of the proxy never decides anything.
+    /// The leader's time, which stands still during a run. The clock of the proxy never decides anything.
     pub(super) fn now(&mut self) -> Timestamp {
         self.snapshot.now.unwrap_or_else(|| {
             self.missed.get_or_insert(Missed::Time);

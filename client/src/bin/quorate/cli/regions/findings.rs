@@ -39,7 +39,7 @@ pub(super) enum State<'a> {
     Leaving,
     /// The others have removed it, but it still takes writes.
     MissedRemoval,
-    /// It has left, but some region still lists it.
+    /// It is no region, but some region still lists it.
     Removed,
     EarlierCopy,
     /// Its addresses lead to another cluster.

@@ -1,7 +1,7 @@
 //! [`Pipeline`]: decides which of a connection's units may run at once, and puts their replies in order.
 //!
-//! It works in *rounds*. A round has one job for each place, and ends when all are back. Calls of a client can overtake each
-//! other, but the units of a slot are never in two jobs at once, however slots move.
+//! It works in *rounds*. A round has one job for each destination, and ends when all are back. Calls of a client can
+//! overtake each other, but the units of a slot are never in two jobs at once, however slots move.
 
 use std::collections::VecDeque;
 use std::mem;

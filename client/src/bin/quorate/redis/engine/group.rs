@@ -67,7 +67,7 @@ enum Ending {
 pub(super) enum Sharding {
     Tolerated,
     /// It is atomic across slots. So it goes as an ordinary batch, which the cluster refuses if it has shards after all.
-    Refused,
+    Forbidden,
 }
 
 impl From<Error> for GroupError {
@@ -313,7 +313,7 @@ impl Group<'_> {
             || !runner.has_left_slot && units.iter().all(|unit| unit.suits_shards(splitting))
         {
             true => Sharding::Tolerated,
-            false => Sharding::Refused,
+            false => Sharding::Forbidden,
         }
     }
 
@@ -324,7 +324,7 @@ impl Group<'_> {
     ) -> Result<Written, GroupError> {
         let user = self.user;
         let client = self.client();
-        // Only a write for one shard may span slots there. A single step needs no such request, and old nodes lack it.
+        // With shards, only `write_in_shard` may span slots. A single step does not need it, and old nodes lack it.
         let spans_slots = sharding == Sharding::Tolerated && steps.len() > 1 && !self.layout.has_old_nodes;
         let shard = if spans_slots { self.destination.shard() } else { None };
         let written = match shard {

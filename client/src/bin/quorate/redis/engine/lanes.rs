@@ -22,7 +22,7 @@ use super::{Job, Unit, group};
 use crate::redis::resp::Bytes;
 
 /// A lane that keeps losing against other writers takes these measures, after so many conflicts in a row. It draws a
-/// ticket for the key, claims its slots, and at last lets its units run one by one.
+/// ticket for the key, claims its slots, and at last cuts its jobs at the contested key.
 const LOSSES_FOR_TICKET: u32 = 2;
 const LOSSES_FOR_CLAIM: u32 = 3;
 const LOSSES_FOR_CUT: u32 = 4;

@@ -6,14 +6,14 @@
 //!
 //! | term | meaning |
 //! |---|---|
-//! | [`Unit`] | What must be atomic: a command, a script, or a transaction from `MULTI` to `EXEC` |
-//! | [`Destination`] | Where one request can go: the cluster, or one of its shards |
-//! | [`Job`] | The next units of one connection for one destination, in order. A pipeline becomes a job |
+//! | [`Unit`] | A command, a script, or a transaction from `MULTI` to `EXEC`. It is atomic, unless shards divide it, as they may `MGET` |
+//! | [`Destination`] | Where one request can go: the cluster, one of its shards, or a single slot |
+//! | [`Job`] | The next units of one connection for one destination, in order. A pipeline becomes rounds of one job for each destination |
 //! | group | The units, of one job or of several, that share one read and one write |
 //! | snapshot, overlay | What the read has found, and the copy of it that the commands change |
 //! | miss | A command needs a key that the snapshot lacks. The group reads again, with that key |
 //! | conflict | Another writer has changed a key between the read and the write. Nothing was written |
-//! | blind | A job that needs only a read or only a write, and so cannot meet a conflict |
+//! | blind | A job that needs only a read or only a write, and has no script. It cannot meet a conflict |
 //! | pool | Joins the blind jobs of many connections into one group, to save requests |
 //! | lane | Lets the jobs that want the same key take turns, to save conflicts |
 //! | ticket, claim | The same between proxies: for one hot key, and for the slots of a large transaction |
@@ -22,7 +22,7 @@
 //!
 //! # An example
 //!
-//! A client sends this pipeline, while `a` is 5 and `next` holds the name `c`:
+//! A client sends this pipeline to a cluster without shards. There `a` is 5, `next` holds the name `c`, and `c` is absent:
 //!
 //! ```text
 //! SET b 1                                                        unit 1
@@ -39,8 +39,8 @@
 //! 5. If the conditions hold, the client gets its replies. Otherwise the lane goes back to step 2, together with the jobs
 //!    that have arrived meanwhile.
 //!
-//! `WATCH` only adds keys to read, with the revisions that they must still have. A lone `INCR` or `DEL` needs no read, as
-//! the store can do it itself (`direct`).
+//! `WATCH` reads revisions. Its transaction reads these keys again, and answers nil if one differs. A lone `INCR` or `DEL`
+//! needs no read, as the store can do it itself (`direct`).
 //!
 //! A group need not take a whole job. It ends early at a limit of size or time, and is halved if the cluster refuses it,
 //! until only the unit at fault fails. The job then returns to its connection with the first units answered, and the

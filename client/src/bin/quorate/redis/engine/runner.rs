@@ -92,7 +92,7 @@ impl<'a> Runner<'a> {
     }
 
     fn run(&mut self, unit: &Unit) -> Result<Reply, OverLimit> {
-        // A script must keep to the slot of its transaction.
+        // With shards, a script that names no keys keeps to the slot of its transaction.
         if unit.commands().any(Command::is_script) {
             self.anchor = unit.keys().next().cloned();
         }
