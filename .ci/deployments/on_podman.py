@@ -3,7 +3,7 @@
 from machines import Machine, Network, require
 from manual import NEWEST_BACKUP, RELEASED, VERSION, fail_each_step, load, steps
 
-RECOVERY = "deploying", "Back up and restore a container"
+RECOVERY = "containers", "Back up and restore a container"
 
 
 def run(network: Network) -> None:
@@ -13,7 +13,7 @@ def run(network: Network) -> None:
     def never_empty() -> None:
         require("is absent" not in machine.attempt("quorate get greeting").stderr, "the cluster is empty")
 
-    machine.paste(steps("deploying", "Containers", "--detach", "greeting"))
+    machine.paste(steps("containers", "Containers", "--detach", "greeting"))
     require("chmod" not in machine.run("docker logs quorate 2>&1"), "the data is open to all accounts")
     with load(machine):
         fail_each_step(machine, steps(*RECOVERY, "mktemp"), never_empty)
@@ -21,7 +21,7 @@ def run(network: Network) -> None:
     for phrase in "--dry-run", "--in-place <", "docker start", "quorate wait":
         fail_each_step(machine, NEWEST_BACKUP + steps(*RECOVERY, phrase), never_empty)
     require(machine.run("quorate get greeting --timeout 60s") == "hello", "this is not the backup")
-    machine.paste(steps("deploying", "Containers", "bench-harness"))
+    machine.paste(steps("containers", "Containers", "bench-harness"))
 
     def count(version: str, volumes: str = "") -> str:
         """Starts a new container with a settings file, and increments a key."""

@@ -5,8 +5,8 @@ import re
 from machines import Machine, Network, eventually, require
 from manual import NEWEST_BACKUP, RELEASED, VERSION, await_status, fail_each_step, load, never_empty_or_open, steps
 
-RECOVERY = "backup-and-recovery"
-DISASTER = "disaster-recovery"
+RECOVERY = "backup"
+DISASTER = "standby"
 DEPLOY = "deploying", "Three machines"
 DATA = "/var/lib/quorate/main"
 
@@ -46,8 +46,8 @@ class Site:
 
     def upgrade(self) -> None:
         for machine in self.nodes:
-            machine.paste(steps("changing-a-cluster", "Restart and upgrade", "apt install"))
-        self.desk.paste(steps("changing-a-cluster", "Restart and upgrade", "--may-stop", "grep release"))
+            machine.paste(steps("upgrading", "Restart and upgrade", "apt install"))
+        self.desk.paste(steps("upgrading", "Restart and upgrade", "--may-stop", "grep release"))
         for node in self.nodes:
             require(VERSION in node.run("sudo /proc/$(pidof quorate-server)/exe --version"), "an old node runs")
             log = node.run("sudo journalctl -u quorate@main")
