@@ -122,6 +122,11 @@ Exit codes:
     /// If the directory shows that it may lack acknowledged writes, for example because its node was removed, the
     /// backup is made with a warning. With --every, such a possibly incomplete backup gets the suffix -doubtful,
     /// and replaces no good backup. A learner gets only the warning.
+    ///
+    /// The field `doubt` of 'check --format json' gives the cause: `removed`, `no-member`, `learner`,
+    /// `replaced` (by a newer data directory), `not-admitted` (after a new disk), `not-formed` (the node has
+    /// not formed or joined a cluster), `repairing` (its log), `cache-lost` (the machine may have stopped with
+    /// --durability os), `diverged` (from a majority), or `unreadable` (the files that name the members).
     #[command(after_help = "\
 Back up the leader, as a follower may hold less. The backup may be moved or
 copied as a directory, and 'quorate-server check TO' verifies it at any time.

@@ -348,7 +348,19 @@ pub(super) enum Command {
     /// Wait until nodes are up, or until one may be stopped
     ///
     /// Without options, waits until all members are up, connected, have caught up, and have disk space. The command
-    /// does not wait for free memory. The condition must last for a second.
+    /// does not wait for free memory, so that you can restart a full node with a higher limit. The condition
+    /// must last for a second. The command must reach the nodes that it relies on, and takes the access token
+    /// of any user.
+    ///
+    /// With --may-stop, it keeps waiting while the cluster has no leader, is changing its members, or is
+    /// overloaded, and while the other nodes lack the disk space to take writes. A node whose disk is as full
+    /// as theirs may stop, so enlarge the fullest disk first.
+    ///
+    /// A learner, or a node that is already down, may stop as soon as the cluster has a leader. A follower
+    /// with no space left to store writes may stop as soon as enough other nodes can vote.
+    ///
+    /// At a quorum of 1, --may-stop waits for all other voting members. No leader can be elected while a node
+    /// is down, so stop a leader with SIGTERM, which lets it transfer its leadership.
     ///
     /// The exit code is 4 after a timeout. It is 1 if waiting cannot help: the node is not a member, or writes
     /// would stop without that node. JSON has `node` and `verdict`.
@@ -459,7 +471,7 @@ pub(super) struct WaitArguments {
     /// command reserves nothing, so stop one node at a time
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u8).range(1..=63), conflicts_with = "up")]
     pub(super) may_stop: Option<u8>,
-    /// Wait only until this node is up, connected, and has caught up
+    /// Wait only until this node is up, connected, has caught up, and has disk space for a checkpoint
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u8).range(1..=63))]
     pub(super) up: Option<u8>,
     /// Give up after this time
