@@ -1,5 +1,5 @@
 # Three nodes of Quorate, two of which must have stored a write before it is acknowledged. No image is published:
-# build one as docs/deploying.md says, and name it under `image` below. docs/kubernetes.md has the commands.
+# build one as docs/packages.md says, and name it under `image` below. docs/kubernetes.md has the commands.
 #
 # Everything goes into the current namespace. Programs there reach the cluster at quorate:7401.
 
