@@ -1,8 +1,11 @@
 """Real file systems on block devices that are as slow as a cloud volume."""
 
+import argparse
 import contextlib
 import os
+import signal
 import subprocess
+import sys
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -26,6 +29,20 @@ def call(*command: object) -> str:
     return done.stdout.strip()
 
 
+def isolate() -> None:
+    """Runs this script again with mounts and a network of its own, so that fixed paths and ports are free."""
+    if os.geteuid() != 0:
+        raise Failed("only root may mount a loop device")
+    if "DISKS_ISOLATED" not in os.environ:
+        environment = {name: text for name, text in os.environ.items() if not name.startswith("QUORATE_")}
+        command = ["unshare", "--mount", "--net", sys.executable, *sys.argv]
+        os.execvpe("unshare", command, environment | {"DISKS_ISOLATED": "1"})
+    call("ip", "link", "set", "lo", "up")
+    # Loop devices outlast the namespace, so the script must clean up.
+    for ending in signal.SIGTERM, signal.SIGINT, signal.SIGHUP:
+        signal.signal(ending, lambda number, _: sys.exit(128 + number))
+
+
 def build_device(directory: Path) -> Path:
     """Compiles device.c, and returns the program."""
     program = directory / "device"
@@ -40,6 +57,17 @@ class Volume:
     size_bytes: int
     latency_ms: float
     bytes_per_second: int
+
+
+def add_device_options(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("--ms", type=float, default=2, help="the latency of each write of a device [2]")
+    add("--mb-per-second", type=int, default=1000, help="the bandwidth of a device [1000]")
+    add("--size-mib", type=int, default=3072, help="the size of a device [3072]")
+
+
+def volume_of(options: argparse.Namespace, file_system: str) -> Volume:
+    return Volume(file_system, options.size_mib << 20, options.ms, options.mb_per_second * 1_000_000)
 
 
 @dataclass(frozen=True)
