@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use quorate_protocol::peer::{PeerMessage, RequestVote, TimeoutNow, Vote};
 use quorate_protocol::response::Obstacle;
-use quorate_protocol::{Leadership, NodeId, Quorums, Term};
+use quorate_protocol::{Leadership, NodeId, NodeSet, Quorums, Term};
 
 use crate::mutant::{Mutant, is_on};
 
@@ -36,7 +36,7 @@ use super::voting::Voters;
 use super::{Follower, HardState, Inquiry, Replica, Role, Standing, Time};
 
 /// A node that asks for votes.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Candidate {
     /// Whether the node asks for pre-votes now, and not for votes.
     pub(super) pre_vote: bool,
@@ -46,6 +46,10 @@ pub(super) struct Candidate {
     /// that the node was not in a later term. With enough answers, this node may lead again in a term that it
     /// has led before ([`SuspendedLeadership`]).
     pub(super) answers: Ballots,
+    /// The nodes that go before this one, and got its pre-vote during this round. Their own pre-votes do not count.
+    pub(super) better_candidates: NodeSet,
+    /// Whether an earlier round had such nodes. They have not won, and may be unable to, so their pre-votes count again.
+    has_made_way: bool,
 }
 
 /// The pre-votes that a follower collects because its leader asked for them. The node remains a follower
@@ -278,8 +282,11 @@ impl Replica {
 
     fn ask_for_votes(&mut self, now: Time, pre_vote: bool, reason: CampaignReason) {
         self.leader = None;
-        self.role =
-            Role::Candidate(Candidate { pre_vote, votes: Ballots::default(), answers: Ballots::default() });
+        let has_made_way = match &self.role {
+            Role::Candidate(last) if last.pre_vote => last.has_made_way || !last.better_candidates.is_empty(),
+            _ => false,
+        };
+        self.role = Role::Candidate(Candidate { pre_vote, has_made_way, ..Candidate::default() });
         self.restart_election_timer(now);
         self.request_votes(pre_vote, reason);
         // This node's own vote is counted like any other, as it may be a quorum by itself.
@@ -315,7 +322,7 @@ impl Replica {
     fn count_vote(&mut self, now: Time, from: Ballot, is_granted: bool) {
         let Role::Candidate(candidate) = &mut self.role else { return };
         let pre_vote = candidate.pre_vote;
-        if is_granted {
+        if is_granted && !candidate.better_candidates.contains(from.member.node) {
             candidate.votes.insert(from);
         }
         // Even a refusal shows that the voter is in no later term (R10a).
@@ -388,7 +395,7 @@ impl Replica {
                 self.elections.votes_given += 1;
                 self.note(format!("voting for node {from} in term {}", request.term));
             }
-            true => {}
+            true => self.make_way_for(from, request),
             false => {
                 self.elections.votes_refused += 1;
                 let reason = self.refusal_reason(now, from, request);
@@ -399,6 +406,26 @@ impl Replica {
         // A refusal is sent, too, as it tells a candidate of an old term about the current one (R7).
         let vote = Vote { term: self.hard_state.term, pre_vote: request.pre_vote, granted };
         self.send_ballot(from, PeerMessage::Vote(vote));
+    }
+
+    /// Notes that this node has granted a pre-vote to a candidate that goes before it. If their requests have
+    /// crossed, each gets the other's pre-vote, and both would campaign and split the votes.
+    fn make_way_for(&mut self, other: NodeId, request: &RequestVote) {
+        // A node that asks on its leader's behalf may only want to know whether it could be elected.
+        if request.hand_over || self.goes_before(other, request) {
+            return;
+        }
+        if let Role::Candidate(candidate @ Candidate { pre_vote: true, has_made_way: false, .. }) =
+            &mut self.role
+        {
+            candidate.better_candidates.insert(other);
+        }
+    }
+
+    /// Whether this node should lead rather than the candidate: its log goes further, or as far and its number is lower.
+    pub(super) fn goes_before(&self, candidate: NodeId, request: &RequestVote) -> bool {
+        // The node numbers are on opposite sides, because the lower number wins a tie.
+        (self.voting_position(), candidate) > ((request.last_term, request.last_index), self.settings.node)
     }
 
     /// The reason why a vote was refused.

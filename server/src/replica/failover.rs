@@ -65,13 +65,11 @@ impl Replica {
         refusal_time
     }
 
-    /// Whether this node refuses an early pre-vote because it is the better candidate: its log goes further,
-    /// or as far and it comes first in the stagger.
+    /// Whether this node refuses an early pre-vote because it is the better candidate.
     pub(super) fn is_better_candidate(&self, now: Time, candidate: NodeId, request: &RequestVote) -> bool {
-        // The node numbers are on opposite sides, because the lower number wins a tie.
-        let is_better = (self.voting_position(), candidate)
-            > ((request.last_term, request.last_index), self.settings.node);
-        is_better && self.is_early_pre_vote(now, request) && self.takes_part_in_stagger(now)
+        self.goes_before(candidate, request)
+            && self.is_early_pre_vote(now, request)
+            && self.takes_part_in_stagger(now)
     }
 
     /// Moves this node's step of the stagger after it has answered a request: it makes way for a candidate that it has

@@ -2,7 +2,7 @@
 //!
 //! - tests of one or a few replicas: [`commit`], [`configuration`], [`feeding`], [`follower`],
 //!   [`late_answers`], [`obstacles`], [`leadership`], [`repair`], [`slow_disks`], [`slow_lines`],
-//!   [`successors`], [`transfer`];
+//!   [`split_votes`], [`successors`], [`transfer`];
 //! - scripts of commands with the resulting actions: [`scripts`];
 //! - every possible event in a small cluster: [`model`].
 //!
@@ -22,6 +22,7 @@ mod repair;
 mod scripts;
 mod slow_disks;
 mod slow_lines;
+mod split_votes;
 mod successors;
 mod transfer;
 

@@ -410,6 +410,11 @@ impl Node {
         }
         let from = Member { node: envelope.from, incarnation: envelope.incarnation };
         self.replica.step(self.clock, Input::message(from, &message, envelope.message.postscript().as_ref()));
+        // The search treats node numbers as interchangeable, so they must break no tie. To make way for a candidate
+        // only turns its pre-vote into a refusal, so the search leaves that out.
+        if let Role::Candidate(candidate) = &mut self.replica.role {
+            candidate.better_candidates = NodeSet::default();
+        }
     }
 
     /// Restarts the node with another directory, which is empty unless it is on the shelf.
