@@ -29,7 +29,7 @@ def behind_results(reports: Mapping[str, Report]) -> dict[str, Report]:
 def pages(reports: Mapping[str, Report]) -> dict[Path, str]:
     """The text that each page should have."""
     return {
-        README: markdown.filled(README, headline=readme.headline(reports), outages=readme.outages(reports)),
+        README: markdown.filled(README, headline=readme.headline(reports["versus"]), outages=readme.outages(reports)),
         RESULTS: markdown.filled(RESULTS, results=results.page(behind_results(reports))),
     }
 

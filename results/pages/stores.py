@@ -1,6 +1,6 @@
-"""Quorate beside Redis at many loads, and beside all other stores on two kinds of disk."""
+"""Quorate beside Redis at many loads, and beside all other stores at one."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from statistics import median
 from typing import Any
 
@@ -17,8 +17,6 @@ STORES = {
 OWN = ("quorate", "proxy")
 RATIO, STANDING = "paired ratio", "Quorate is"
 MARGIN = 0.05
-# A host that steals more than this share of the CPU time can delay all calls beyond the 99th percentile.
-STEAL_SHARE_MAX = 0.01
 
 
 def is_loss(figure: str, ratio: float) -> bool:
@@ -47,14 +45,10 @@ def generator_limits(redis: Report) -> str:
     return " ".join([start, *sentences]) if sentences else ""
 
 
-def runs_of(report: Report, store: str) -> Iterator[Any]:
-    # Reports call the proxy "face".
-    return report.runs(system=store if store == "quorate" else {"peer": "face" if store == "proxy" else store})
-
-
 def unpipelined_runs(redis: Report, store: str, clients: int, calls: str) -> list[Any]:
     load = {"clients": clients, "in_flight": 1, "reads": float(calls == "reads")}
-    if not (runs := [run for run in runs_of(redis, store) if load.items() <= run["case"]["load"].items()]):
+    system = store if store == "quorate" else {"peer": store}
+    if not (runs := [run for run in redis.runs(system=system) if load.items() <= run["case"]["load"].items()]):
         raise ReportError(f"the report '{redis.name}' lacks {calls} of {store} with {clients} clients")
     return runs
 
@@ -115,36 +109,17 @@ def with_version(versus: Report, store: str) -> str:
     return versus.find(rf"^- ({STORES[store]} \S+):")[1]
 
 
-def steal(versus: Report, store: str) -> str:
-    """What follows a store's p99, if the CPU steal in its runs can explain it."""
-    share = median(run["machine"]["steal_share"] for run in runs_of(versus, store))
-    return f" ({100 * share:.1f} % steal)" if share > STEAL_SHARE_MAX else ""
-
-
-def cell(versus: Report, store: str, figure: str) -> str:
+def table(versus: Report) -> str:
     """A figure of Quorate or its proxy is bold if it loses to any other store."""
-    rows = versus.rows()
-    text = without_brackets(rows[store][figure])
-    others = (number(rows[other][figure]) for other in STORES if other not in OWN)
-    loses = store in OWN and any(is_loss(figure, number(text) / other) for other in others)
-    return markdown.bold_if(loses, text) + (steal(versus, store) if figure == "p99" else "")
+    figures, rows = ("writes/s", "median write", "p99"), versus.rows()
 
+    def cell(store: str, figure: str) -> str:
+        text = without_brackets(rows[store][figure])
+        others = (number(rows[other][figure]) for other in STORES if other not in OWN)
+        return markdown.bold_if(store in OWN and any(is_loss(figure, number(text) / other) for other in others), text)
 
-def table(reports: Mapping[str, Report]) -> str:
-    columns = [
-        ("volumes: writes/s", "volumes", "writes/s"),
-        ("median", "volumes", "median write"),
-        ("p99", "volumes", "p99"),
-        ("median with one client", "volumes-single", "median write"),
-        ("fast disk: writes/s", "versus", "writes/s"),
-        ("median", "versus", "median write"),
-        ("p99", "versus", "p99"),
-    ]
-    rows = [
-        [with_version(reports["volumes"], store), *(cell(reports[name], store, figure) for _, name, figure in columns)]
-        for store in STORES
-    ]
-    return markdown.table(["store", *(head for head, _, _ in columns)], rows)
+    lines = [[with_version(versus, store), *(cell(store, figure) for figure in figures)] for store in STORES]
+    return markdown.table(["store", *figures], lines)
 
 
 def redis_guarantee(versus: Report) -> str:
