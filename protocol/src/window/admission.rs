@@ -23,6 +23,11 @@ impl Window {
         self.load == 0 || fits_burst() || load <= self.limit(now, timeout, timeout)
     }
 
+    /// Whether the oldest work can afford to queue on the path for this long.
+    pub fn affords(&self, delay: Duration) -> bool {
+        self.flights.front().is_some_and(|oldest| delay.as_secs_f64() < self.queue_delay(oldest.work.timeout))
+    }
+
     /// The load up to which work may enter now. The first case that applies counts:
     ///
     /// ```text
@@ -58,13 +63,17 @@ impl Window {
     /// With group commit, a write waits for the running sync and then for its own, which makes two latencies. The
     /// queue keeps the bottleneck busy. For a latency of 10 ms and a timeout of 2 s, a connection's target is 687 ms.
     pub(super) fn target(&self, timeout: Duration) -> Seconds {
+        let queue_delay = self.queue_delay(timeout);
         let timeout = timeout.as_secs_f64();
-        let queue_delay = self.queue_delay_max.min(QUEUE_SHARE * timeout);
         // The queue of other senders looks like latency. Without a bound, all would raise their targets in turn.
         let target_max = self.round_trip_min.midpoint(timeout);
         // With a lower target, even work on the empty path could count as late.
         let target_min = self.round_trip_min + JITTER.as_secs_f64();
         (2.0 * self.recent_latency + queue_delay).min(target_max).max(target_min)
+    }
+
+    fn queue_delay(&self, timeout: Duration) -> Seconds {
+        self.queue_delay_max.min(QUEUE_SHARE * timeout.as_secs_f64())
     }
 
     /// The bytes that a path without a queue takes, whatever its measured rate.
@@ -77,7 +86,7 @@ impl Window {
     /// expire before the limit has grown. The square is a heuristic: it keeps the burst small on near paths, which a
     /// large one could congest, and makes it large on distant paths. With a timeout of 2 s, a latency of 10 ms gives
     /// the factor 1.01, 100 ms gives 2, and 1 s gives 101.
-    fn initial_burst(&self, timeout: Duration) -> f64 {
+    pub(super) fn initial_burst(&self, timeout: Duration) -> f64 {
         let timeouts_for_growth = GROWTH_ROUND_TRIPS * self.small_work_latency / timeout.as_secs_f64();
         self.initial.burst as f64 * (1.0 + timeouts_for_growth * timeouts_for_growth)
     }

@@ -15,7 +15,7 @@ pub(super) const FULL_TARGETS: f64 = 0.8;
 const PROBE_TARGETS: f64 = 10.0;
 
 /// One delivery raises the limit to at most this multiple of its load, as other senders may raise theirs, too.
-const GROWTH_MAX: f64 = 4.0;
+pub(super) const GROWTH_MAX: f64 = 4.0;
 
 /// A quantity is negligible beside one that is this many times as large.
 const NEGLIGIBLE_RATIO: usize = 8;
@@ -82,10 +82,12 @@ impl Window {
     /// rate = max(rate, their bytes / max(age, JITTER))
     /// ```
     ///
-    /// They may have passed much earlier. So they give only a lower bound for the rate, and no latency.
+    /// They may have passed much earlier. So they give only a lower bound for the rate, and no latency. Their bytes
+    /// also count in the next average, which would otherwise take the path for idle.
     pub fn pass(&mut self, now: Duration, count: usize) {
         let age = self.age(now).max(JITTER);
         let passed_bytes = self.remove(count);
+        self.unmeasured_bytes += passed_bytes;
         self.rate = self.rate.max(passed_bytes as f64 / age.as_secs_f64());
     }
 
@@ -146,7 +148,7 @@ impl Window {
     ///
     /// ```text
     /// recent_latency     ≥ service_time, if the work was small or indivisible
-    /// small_work_latency ≥ service_time, if the work was small even with the load before it
+    /// small_work_latency ≥ service_time, if the work was small even with the load before it (on a connection, up to 4 KiB)
     /// recent_latency     ≤ the delay of the newest piece
     /// small_work_latency ≤ recent_latency
     /// round_trip_min     ≤ recent_latency
@@ -157,7 +159,8 @@ impl Window {
         if self.shows_latency(sample) {
             self.recent_latency = self.recent_latency.max(sample.service_time);
         }
-        if sample.served_bytes.max(sample.newest.load_at_entry) <= self.small_bytes_max(sample) {
+        let bytes = sample.served_bytes.max(sample.newest.load_at_entry);
+        if bytes <= self.small_bytes_max(sample).min(self.small_work_bytes_max) {
             self.small_work_latency = self.small_work_latency.max(sample.service_time);
         }
         self.recent_latency = self.recent_latency.min(sample.since(sample.newest.entered_at));

@@ -10,7 +10,8 @@
 
 use std::time::Duration;
 
-use super::{InitialWindow, MEMORY_PERIOD, QUEUE_DELAY_MAX, Seconds, Window, Work};
+use super::estimates::GROWTH_MAX;
+use super::{Flight, InitialWindow, JITTER, MEMORY_PERIOD, QUEUE_DELAY_MAX, Seconds, Window, Work};
 
 const INITIAL_WINDOW: InitialWindow = InitialWindow { floor: 4 << 10, burst: 256 << 10 };
 
@@ -24,8 +25,11 @@ const QUEUE_SYNCS: u32 = 4;
 /// would only add delay.
 const QUEUE_LATENCIES_MAX: u32 = 20;
 
-/// A timeout counts as at least this many latencies of small work.
+/// A timeout counts as at least this many latencies.
 const TIMEOUT_LATENCIES_MIN: u32 = 8;
+
+/// A shorter timeout is usually what a retry has left.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The timeouts of the writes in one period.
 #[derive(Clone, Copy, Debug)]
@@ -57,18 +61,23 @@ pub struct LogWindow {
     previous_timeouts: TimeoutRange,
     period_ends_at: Duration,
     probe: Option<Probe>,
+    /// Until when writes may arrive that have piled up in their clients.
+    backlog_until: Duration,
 }
 
 impl Default for LogWindow {
     fn default() -> Self {
         let mut window = Window::new(INITIAL_WINDOW, Duration::ZERO);
         window.queue_delay_max = QUEUE_DELAY_MIN.as_secs_f64();
+        // A log of large writes has no other way to learn of slower syncs, and `timeout` bounds its burst.
+        window.small_work_bytes_max = usize::MAX;
         Self {
             window,
             current_timeouts: TimeoutRange::default(),
             previous_timeouts: TimeoutRange::default(),
             period_ends_at: Duration::ZERO,
             probe: None,
+            backlog_until: Duration::ZERO,
         }
     }
 }
@@ -83,14 +92,21 @@ impl LogWindow {
     /// The timeout from which the target follows.
     ///
     /// ```text
-    /// timeout = max(the shortest recent timeout, TIMEOUT_LATENCIES_MIN × small_work_latency)
+    /// timeout = the shortest recent timeout
+    /// at least TIMEOUT_LATENCIES_MIN × small_work_latency
+    /// at least min(TIMEOUT_LATENCIES_MIN × recent_latency, SHORT_TIMEOUT)
     /// ```
     ///
-    /// Without the lower bound, one client with a very short timeout would keep the log idle for all others. The bound
-    /// also limits the initial burst, to 256 KiB × (1 + (20 / 8)²), which is about 1.8 MiB.
+    /// Without the lower bounds, one client with a very short timeout would keep the log idle for all others. The first
+    /// also limits the initial burst, to 256 KiB × (1 + (20 / 8)²), which is about 1.8 MiB. The second is for a new
+    /// leader that has seen no small work yet.
     fn timeout(&self) -> Duration {
         let shortest = self.current_timeouts.shortest.min(self.previous_timeouts.shortest);
-        shortest.max(TIMEOUT_LATENCIES_MIN * self.window.small_work_latency())
+        let timeout = shortest.max(TIMEOUT_LATENCIES_MIN * self.window.small_work_latency());
+        if timeout >= SHORT_TIMEOUT {
+            return timeout;
+        }
+        (TIMEOUT_LATENCIES_MIN * self.window.recent_latency()).clamp(timeout, SHORT_TIMEOUT)
     }
 
     /// Must be called regularly with the time that a sync takes now.
@@ -166,7 +182,19 @@ impl LogWindow {
         // left, and a larger burst for them would congest the links for all other clients.
         let timeout = self.timeout();
         let burst_timeout = timeout.max(self.current_timeouts.longest).max(self.previous_timeouts.longest);
-        self.window.limit(now, timeout, burst_timeout)
+        let limit = self.window.limit(now, timeout, burst_timeout);
+        if now >= self.backlog_until || self.window.is_full(now) {
+            return limit;
+        }
+        limit.min(self.window.peak_limit.max(self.window.initial_burst(burst_timeout) / GROWTH_MAX) as usize)
+    }
+
+    /// Lowers the first burst for a while, by as much as one commit can make up for.
+    ///
+    /// After a change of leader, a flood's retries would take the whole burst. Other retries have little time left,
+    /// and would miss their timeouts behind it.
+    pub fn expect_backlog(&mut self, now: Duration) {
+        self.backlog_until = now + MEMORY_PERIOD;
     }
 
     /// Like [`Window::refuses`], for a write that waits before the log.
@@ -193,6 +221,11 @@ impl LogWindow {
         if has_waited && self.needs_probe(now) {
             self.probe = Some(Probe { last_index, entered_at: now });
         }
+        // A window that works keeps its delay short. Without this, it would soon let all waiting writes in at once.
+        if has_waited && self.window.is_full(now) {
+            let target = Duration::from_secs_f64(self.window.target(self.timeout()));
+            self.window.full_until = self.window.full_until.max(now + target);
+        }
         self.window.enter(now, last_index, Work { size, timeout: self.timeout(), is_single });
     }
 
@@ -201,14 +234,40 @@ impl LogWindow {
     pub fn finish(&mut self, now: Duration, applied: u64) -> Option<Duration> {
         let count = self.window.flights().take_while(|(last_index, ..)| *last_index <= applied).count();
         let delay = (count > 0).then(|| self.window.age(now))?;
+        let slow_batch = self.is_slower_than_before(now, delay).then(|| self.window.flights[count - 1]);
         if let Some(probe) = self.probe.take_if(|probe| probe.last_index <= applied) {
             self.finish_probe(now, probe);
         }
         self.window.finish(now, count);
+        if let Some(batch) = slow_batch.filter(|_| self.window.load > 0) {
+            self.forget_higher_rate(now, &batch);
+        }
         if self.is_slow_for_its_bytes(delay) {
             self.window.note_full(now);
         }
         Some(delay)
+    }
+
+    /// Whether a log that was not full has taken clearly longer than its latency.
+    #[inline]
+    fn is_slower_than_before(&self, now: Duration, delay: Duration) -> bool {
+        // The first comparison saves the usual batch a conversion.
+        delay > JITTER && !self.window.is_full(now) && delay > self.window.recent_latency() + JITTER
+    }
+
+    /// Lowers the rate and the peak to what a slow batch has shown.
+    ///
+    /// ```text
+    /// rate ≤ the batch's load_at_entry / its delay
+    /// ```
+    ///
+    /// The delay has just raised the latency, and with it the target. With the rate of a quicker time, the limit would
+    /// rise at the first sign of a slowdown.
+    fn forget_higher_rate(&mut self, now: Duration, batch: &Flight) {
+        let delay = now.saturating_sub(batch.entered_at).max(JITTER).as_secs_f64();
+        self.window.rate = self.window.rate.min(batch.load_at_entry as f64 / delay);
+        let limit = self.window.rate * self.window.target(self.timeout());
+        self.window.peak_limit = self.window.peak_limit.min(limit);
     }
 
     fn finish_probe(&mut self, now: Duration, probe: Probe) {

@@ -10,7 +10,7 @@
 //! | latency | How long work takes on the empty path |
 //! | rate | The bytes that the path finishes in a second |
 //! | target | The delay that the window aims at: two latencies, and a queue of up to a third of the timeout |
-//! | full | Work has recently taken nearly its target, or has been refused, or the owner has noted congestion |
+//! | full | Work has recently taken nearly its target, or has been refused, or the owner has noted congestion. A log stays full while writes wait |
 //! | late | Work has taken much longer than its target |
 //! | flood | A sender that offers more than the path can finish. The owner of the window says which sender does |
 //!
@@ -43,6 +43,10 @@ const JITTER: Duration = Duration::from_millis(40);
 /// A full path, a refusal and a timeout are remembered for this long, which outlasts the pauses of clients that back
 /// off.
 const MEMORY_PERIOD: Duration = Duration::from_secs(2);
+
+/// Larger requests may be slow for their own bytes. A connection would take that time for distance, and allow a burst
+/// of many megabytes on a thin link.
+const SMALL_REQUEST_BYTES_MAX: usize = 4 << 10;
 
 type Seconds = f64;
 type BytesPerSecond = f64;
@@ -86,6 +90,8 @@ pub struct Window {
     initial: InitialWindow,
     /// The longest queue in the target. A [`LogWindow`] adapts it to the disks.
     queue_delay_max: Seconds,
+    /// The largest work that may raise `small_work_latency`.
+    small_work_bytes_max: usize,
     /// How long a sync takes now. It is zero for a connection.
     sync_time: Seconds,
 
@@ -123,6 +129,7 @@ impl Window {
         Self {
             initial,
             queue_delay_max: QUEUE_DELAY_MAX,
+            small_work_bytes_max: SMALL_REQUEST_BYTES_MAX,
             recent_latency: round_trip,
             small_work_latency: round_trip,
             round_trip_min: round_trip,

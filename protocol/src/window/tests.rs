@@ -71,6 +71,7 @@ impl Sender {
         log.window = Window::new(initial, round_trip);
         if is_leader {
             log.window.round_trip_min = 0.0;
+            log.window.small_work_bytes_max = usize::MAX;
         }
         Self { log, is_leader, waiting: VecDeque::new(), sent: 0, answered: 0 }
     }
@@ -465,4 +466,82 @@ fn work_that_has_passed_the_path_raises_the_limit() {
     let mut window = loaded_window(true);
     window.pass(ms(100), 1);
     assert_eq!(window.limit(ms(100), TIMEOUT, TIMEOUT), 6666);
+}
+
+#[test]
+fn work_that_has_passed_the_path_counts_in_the_next_average() {
+    let mut window = Window::new(InitialWindow::default(), ms(10));
+    let work = Work { size: 6000, timeout: TIMEOUT, is_single: true };
+    for id in 0..20 {
+        window.enter(ms(100 * id), id, work);
+        window.pass(ms(100 * id + 100), 1);
+    }
+    window.enter(ms(2000), 20, work);
+    window.finish(ms(2300), 1);
+    assert!(window.rate > 50_000.0, "{}", window.rate);
+}
+
+#[test]
+fn a_connection_takes_only_the_time_of_a_small_request_for_distance() {
+    let burst_kib = |size| {
+        let mut window = Window::new(InitialWindow { floor: 512, burst: 256 << 10 }, ms(1));
+        (0..10).for_each(|id| window.enter(ms(0), id, Work { size, timeout: TIMEOUT, is_single: true }));
+        window.finish(ms(400), 1);
+        window.initial_burst(TIMEOUT) as usize >> 10
+    };
+    assert_eq!([1000, 25_000].map(burst_kib), [17 * 256, 256]);
+}
+
+/// A log whose writes have the default timeout.
+fn log_with_timeout() -> LogWindow {
+    let mut log = LogWindow::default();
+    log.note_timeout(TIMEOUT);
+    log
+}
+
+#[test]
+fn the_first_sign_of_a_slowdown_does_not_raise_the_limit_of_a_log() {
+    let mut log = log_with_timeout();
+    log.enter(ms(0), 1, 128 << 10, true, false);
+    log.finish(ms(2), 1);
+    (2..=10).for_each(|id| log.enter(ms(2), id, 25_000, true, false));
+    log.finish(ms(107), 2);
+    assert!(log.limit(ms(200), false) < log.window.load(), "{}", log.limit(ms(200), false));
+}
+
+#[test]
+fn a_full_log_takes_no_burst_for_as_long_as_writes_wait() {
+    let takes_burst = |has_waited| {
+        let mut log = log_with_timeout();
+        log.window.recent_latency = 0.1;
+        log.window.note_full(ms(0));
+        for id in 0..30 {
+            log.enter(ms(100 * id), id, 25_000, true, has_waited);
+            log.finish(ms(100 * id + 100), id);
+        }
+        log.limit(ms(3000), false) >= 256 << 10
+    };
+    assert_eq!([false, true].map(takes_burst), [true, false]);
+}
+
+#[test]
+fn a_retry_with_little_time_left_does_not_make_a_new_leader_take_one_write_at_a_time() {
+    let mut log = LogWindow::default();
+    log.note_timeout(ms(90));
+    log.window.note_full(ms(0));
+    for id in 0..3 {
+        log.enter(ms(110 * id), id, 6000, true, true);
+        log.finish(ms(110 * id + 110), id);
+    }
+    assert!(log.limit(ms(330), true) >= 2 * 6000, "{}", log.limit(ms(330), true));
+}
+
+#[test]
+fn a_log_that_expects_a_backlog_needs_one_commit_more_for_its_whole_burst() {
+    let mut log = log_with_timeout();
+    log.expect_backlog(ms(0));
+    assert_eq!([ms(0), MEMORY_PERIOD].map(|now| log.limit(now, false) >> 10), [64, 256]);
+    log.enter(ms(0), 1, 64 << 10, false, false);
+    log.finish(ms(5), 1);
+    assert!(log.limit(ms(5), false) >= 255 << 10, "{}", log.limit(ms(5), false));
 }
