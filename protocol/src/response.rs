@@ -217,7 +217,7 @@ pub enum Refusal {
     #[error("the node that answered is not ready: {0}")]
     NotReady(String),
     /// The node or this connection has reached one of its limits for now. Try again later.
-    #[error("{0}")]
+    #[error("{}", describe_overload(.0))]
     Overloaded(String),
     /// The request exceeds a limit or makes no sense.
     #[error("{0}")]
@@ -269,6 +269,15 @@ pub enum Refusal {
         /// All changes after this entry are still available.
         oldest: Index,
     },
+}
+
+/// The text of [`Refusal::Overloaded`] for a write that the leader's log cannot take in time. It is this short because
+/// a flood gets thousands of these, which share the leader's link with its entries.
+#[doc(hidden)]
+pub const LOG_OVERLOADED: &str = "overloaded";
+
+fn describe_overload(text: &str) -> &str {
+    if text == LOG_OVERLOADED { "the cluster is overloaded: write less" } else { text }
 }
 
 impl From<Obstacle> for Refusal {

@@ -350,10 +350,11 @@ impl Running {
             self.vitals.measure(&mut Context { now, replica: &mut self.replica, base }, delays, effects);
             self.writes.queue.tick(now, self.vitals.commit_sync(&mut self.replica));
             // Writes pile up during a change of leader. In one burst, they would congest a slow link for seconds.
-            if self.vitals.has_seen_lateness(now)
+            // Nothing has piled up before the first leader.
+            if self.replica.applied() > 0
                 && (!self.replica.leads_quorum(now) || self.replica.is_handing_over())
             {
-                self.writes.queue.expect_congestion(now);
+                self.writes.queue.expect_backlog(now, self.vitals.has_seen_lateness(now));
             }
         }
         self.compare_clocks(base, now, effects);

@@ -63,7 +63,9 @@ fn a_write_that_cannot_commit_in_time_is_refused_and_never_appended() {
     let last = world.congest(1, set("a", &large()));
     world.request_within(1, 8, 50, set("b", "1"));
     world.stall(3);
-    assert!(matches!(world.answers(1)[0].refusal(), Refusal::Overloaded(_)));
+    let refusal = world.answers(1)[0].refusal();
+    assert_eq!(refusal.to_string(), "the cluster is overloaded: write less");
+    assert!(postcard::to_stdvec(&refusal).unwrap().len() <= 12, "a flood gets thousands of these");
     assert_eq!((world.drain(1).len(), world.last_entry(1)), (1, last));
 }
 
@@ -77,7 +79,19 @@ fn waiting_writes_keep_their_order_and_connections_take_turns() {
     assert_eq!(world.last_entry(1), last);
     let done: Vec<_> =
         world.drain(1).iter().map(|answer| (answer.id(), answer.receipt().index - last)).collect();
-    assert_eq!(done, [(1, 0), (2, 1), (5, 2), (3, 3), (4, 4)]);
+    assert_eq!(done, [(1, 0), (5, 1), (2, 2), (3, 3), (4, 4)]);
+}
+
+#[test]
+fn a_retry_gets_back_its_place_among_the_waiting_writes_of_its_session() {
+    let mut world = World::formed(3, 2);
+    let session = open_session(&mut world, 1);
+    world.congest(1, set("a", &large()));
+    for sequence in [3, 1, 4, 2] {
+        world.request(1, 8, sequence, write_in(session, sequence, &large()));
+    }
+    let done: Vec<_> = world.drain(1)[1..].iter().map(Answer::id).collect();
+    assert_eq!(done, [1, 2, 3, 4]);
 }
 
 #[test]

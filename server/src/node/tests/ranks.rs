@@ -45,6 +45,18 @@ fn a_leader_with_a_slow_disk_says_so_and_gives_way() {
 }
 
 #[test]
+fn a_node_that_has_waited_for_its_slow_disk_reports_it_at_once() {
+    let (mut world, _, [slow, _]) = cluster();
+    world.machine(slow).sync = SLOW;
+    work(&mut world, 1);
+    assert!(reporting(&mut world, ProblemKind::SlowDisk).is_empty());
+    // A node gets no tick while it stores a vote.
+    world.now += 2 * SLOW;
+    world.event(slow, Event::Tick);
+    assert_eq!(reporting(&mut world, ProblemKind::SlowDisk), [slow]);
+}
+
+#[test]
 fn a_leader_whose_followers_are_all_slow_is_late_and_stays() {
     let (mut world, leader, followers) = cluster();
     let before = term(&mut world, leader);

@@ -148,10 +148,14 @@ impl Monitor {
             self.probe_links(context, effects);
         }
 
-        let disk = (self.sync > limit || has_slowest_disk).then(|| problems::slow_disk(self.sync));
-        let writes = is_overloaded.then(|| problems::slow_writes(queued));
+        // A node measures nothing while it stores a vote. That gap must not end the finding of a slow disk.
+        if self.sync > limit || has_slowest_disk {
+            self.slowness.note(now, problems::slow_disk(self.sync), REPORT_AFTER);
+        }
         self.slowness.forget_old(now);
-        disk.into_iter().chain(writes).for_each(|problem| self.slowness.note(now, problem, REPORT_AFTER));
+        if is_overloaded {
+            self.slowness.note(now, problems::slow_writes(queued), REPORT_AFTER);
+        }
         self.note_slow_links(context);
         context.replica.survey().has_sustained_overload =
             self.slowness.problems().any(|problem| problem.kind == ProblemKind::SlowWrites);

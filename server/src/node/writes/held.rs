@@ -40,6 +40,13 @@ impl HeldWrite {
         }
     }
 
+    /// Whether both writes belong to one session, and this one has the lower number.
+    pub(super) fn precedes(&self, other: &Self) -> bool {
+        let (Kind::Write(own), Kind::Write(other)) = (&self.kind, &other.kind) else { return false };
+        let both = own.session.zip(other.session);
+        both.is_some_and(|(own, other)| own.session == other.session && own.sequence < other.sequence)
+    }
+
     fn encode(requester: Requester, kind: Kind, content: &impl Serialize) -> Self {
         Self { requester, kind, bytes: postcard::to_stdvec(content).expect("requests serialise").into() }
     }

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use quorate_protocol::Index;
-use quorate_protocol::response::Refusal;
+use quorate_protocol::response::{LOG_OVERLOADED, Refusal};
 use quorate_protocol::window::LogWindow;
 
 use super::HeldWrite;
@@ -300,8 +300,7 @@ impl WriteQueue {
             self.delays.has_refused |= requester.timeout() > self.usual_delay(context);
             self.waiting.note_refusal(context.now, requester.client);
         }
-        // The text is short, because refusals share the leader's link with its entries.
-        Refusal::Overloaded("the cluster is overloaded: write less".into())
+        Refusal::Overloaded(LOG_OVERLOADED.into())
     }
 
     /// How long a write may take without an overload.
@@ -332,9 +331,12 @@ impl WriteQueue {
         self.log.tick(now, sync);
     }
 
-    /// Allows no burst of writes for a while, as if the window had just been full.
-    pub(crate) fn expect_congestion(&mut self, now: Time) {
-        self.log.window.note_full(now);
+    /// Allows only a small burst of writes for a while, or none if the log is known to be slow.
+    pub(crate) fn expect_backlog(&mut self, now: Time, is_slow: bool) {
+        match is_slow {
+            true => self.log.window.note_full(now),
+            false => self.log.expect_backlog(now),
+        }
     }
 
     /// Resets the congestion window and its measurements when this node stops leading.

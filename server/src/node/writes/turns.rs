@@ -4,7 +4,7 @@
 //! first, so a connection that uses less than an equal share passes the others. An idle connection saves up nothing:
 //! its account is raised to the *virtual time*, which follows the lowest account that waits.
 //!
-//! The writes of one connection keep their order.
+//! The writes of one connection keep their order, but a retry gets back its place among those of its session.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,6 +18,10 @@ const ENTRY_OVERHEAD_BYTES: u64 = 32;
 /// The turn of an idle connection comes after one of so many parts of its write's cost. Otherwise a rare large write
 /// would wait until each flood has had as many bytes. Its connection still pays for all of it.
 const IDLE_PARTS: u64 = 4;
+
+/// A connection with a backlog of so many writes like its first does not count as idle. Writes that the log admits at
+/// once are charged to no account, so a flood would otherwise seem idle when it begins to wait.
+const BACKLOG_WRITES: usize = 3;
 
 /// A connection counts as a flood for this long after one of its writes has waited in vain.
 const FLOOD_MEMORY: Time = Time::from_secs(5);
@@ -35,12 +39,14 @@ impl Account {
     /// The virtual time at which the first write is due.
     ///
     /// ```text
-    /// turn = served + cost, or served + cost / IDLE_PARTS if the connection was idle
+    /// turn = served + cost, or served + cost / IDLE_PARTS if the connection was idle and has no backlog
     /// ```
     ///
     /// This is the finish time of fair queuing, by which a small write passes a large one.
     fn turn(&self) -> Option<u64> {
-        Some(self.served + cost(self.writes.front()?) / if self.was_idle { IDLE_PARTS } else { 1 })
+        let first = self.writes.front()?;
+        let is_rare = self.was_idle && self.memory_bytes < BACKLOG_WRITES * first.memory_bytes();
+        Some(self.served + cost(first) / if is_rare { IDLE_PARTS } else { 1 })
     }
 }
 
@@ -101,7 +107,9 @@ impl Turns {
                 account.was_idle = true;
             }
             account.memory_bytes += write.memory_bytes();
-            account.writes.push_back(write);
+            // Otherwise a write could go last after each change of leader, until its time is up.
+            let younger_count = account.writes.iter().rev().take_while(|other| write.precedes(other)).count();
+            account.writes.insert(account.writes.len() - younger_count, write);
         });
     }
 
@@ -227,5 +235,13 @@ mod tests {
             }
         }
         assert!(turns.accounts[&APPLICATION].writes.len() <= 3);
+    }
+
+    #[test]
+    fn a_connection_with_a_backlog_of_large_writes_gets_no_early_turn() {
+        let mut turns = Turns::default();
+        (0..20).for_each(|count| turns.push(write(count % 2, 25_000)));
+        (0..20).for_each(|_| turns.push(write(APPLICATION, 1000)));
+        assert!((0..20).all(|_| serve(&mut turns) == APPLICATION));
     }
 }

@@ -20,7 +20,7 @@ use crate::sim::world::tasks::sleep;
 const CALLS_PER_SECOND_MIN: u64 = 40;
 const BYTES_PER_SECOND_MIN: u64 = 40_000;
 
-/// What the manual says that a refusal takes of the leader's link.
+/// The most that a refusal may take of the leader's link.
 const REFUSAL_BYTES: u64 = 50;
 
 const USUAL_LOAD_PERCENT: u64 = 70;
