@@ -587,13 +587,13 @@ impl Replica {
         let may_campaign = self.may_campaign() && self.repair_target.is_none();
         // A leader that names a number of votes only wants to know whether this node would get them.
         let should_campaign = message.needs == 0;
+        let deadline = now + self.silence_timeout();
         let required_votes = if should_campaign { votes_needed(self.quorums()) } else { message.needs };
         let Role::Follower(follower) = &mut self.role else { return };
         if !is_from_leader || !may_campaign || self.settings.leadership != Leadership::Elected {
             return;
         }
         // This node stays a follower until it has its pre-votes, so a failed attempt does not depose the leader.
-        let deadline = now + self.settings.election_timeout;
         let votes = Ballots::default();
         follower.requested_pre_vote =
             Some(RequestedPreVote { votes, required_votes, deadline, should_campaign });

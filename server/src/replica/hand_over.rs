@@ -16,8 +16,11 @@ use super::{Replica, Role, Time};
 /// that, new writes would wait anyway.
 const TRANSFER_ELECTION_TIMEOUTS: u32 = 3;
 
-/// No transfer takes more election timeouts than this.
+/// No transfer takes more election timeouts than this, unless the leader has begun it for being late.
 pub(crate) const TRANSFER_TIMEOUTS_MAX: u32 = 10;
+
+/// The same for a late leader. If it gave up sooner, new writes would refill its queue before each attempt.
+const LATE_TRANSFER_TIMEOUTS_MAX: u32 = 100;
 
 /// The reason why leadership is not transferred.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
@@ -53,8 +56,31 @@ pub(super) struct LeadershipTransfer {
     to: Option<NodeId>,
     began_at: Time,
     deadline: Time,
+    /// The second deadline of a leader that gives way for being late. It holds only while the successor answers.
+    late_deadline: Option<Time>,
     /// The time at which the leader last asked a follower to campaign.
     asked_at: Option<Time>,
+}
+
+impl LeadershipTransfer {
+    /// Notes that a follower is asked to campaign.
+    fn note_request(&mut self, now: Time, election_timeout: Time) {
+        // The election's messages wait behind the heartbeats that have queued while the log drained. So they get as
+        // much time again.
+        if self.asked_at.replace(now).is_none() {
+            let drain_time = now.saturating_sub(self.began_at);
+            self.prolong_if_late(
+                now + TRANSFER_ELECTION_TIMEOUTS * election_timeout + drain_time,
+                election_timeout,
+            );
+        }
+    }
+
+    fn prolong_if_late(&mut self, until: Time, election_timeout: Time) {
+        if let Some(deadline) = &mut self.late_deadline {
+            *deadline = until.min(self.began_at + LATE_TRANSFER_TIMEOUTS_MAX * election_timeout);
+        }
+    }
 }
 
 impl Replica {
@@ -81,7 +107,7 @@ impl Replica {
         {
             return Ok(());
         }
-        self.begin_leadership_transfer(now, to);
+        self.begin_leadership_transfer(now, to, false);
         self.note(match to {
             Some(node) => format!("transferring leadership to node {node}, as requested"),
             None => format!("transferring leadership to node {target}, or to another one if that fails"),
@@ -89,11 +115,12 @@ impl Replica {
         Ok(())
     }
 
-    pub(super) fn begin_leadership_transfer(&mut self, now: Time, to: Option<NodeId>) {
+    pub(super) fn begin_leadership_transfer(&mut self, now: Time, to: Option<NodeId>, is_late: bool) {
         let deadline = now + TRANSFER_ELECTION_TIMEOUTS * self.settings.election_timeout;
+        let late_deadline = is_late.then_some(deadline);
         if let Role::Leader(leader) = &mut self.role {
             leader.leadership_transfer =
-                Some(LeadershipTransfer { to, began_at: now, deadline, asked_at: None });
+                Some(LeadershipTransfer { to, began_at: now, deadline, late_deadline, asked_at: None });
         }
     }
 
@@ -117,16 +144,23 @@ impl Replica {
     /// gives up at the deadline.
     pub(super) fn advance_leadership_transfer(&mut self, now: Time) {
         let timeout = self.settings.election_timeout;
-        let is_draining = self.log.commit() < self.log.last() && self.leads_quorum(now);
+        let is_draining = self.log.commit() < self.log.last();
+        let is_committing = is_draining && self.leads_quorum(now);
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(transfer) = &mut leader.leadership_transfer else { return };
-        let LeadershipTransfer { to, began_at, asked_at, .. } = *transfer;
         // While the log is still being committed, new writes would wait anyway, so that time does not count.
-        if is_draining && asked_at.is_none() {
-            transfer.deadline =
-                (now + TRANSFER_ELECTION_TIMEOUTS * timeout).min(began_at + TRANSFER_TIMEOUTS_MAX * timeout);
+        if is_draining && transfer.asked_at.is_none() {
+            let deadline = now + TRANSFER_ELECTION_TIMEOUTS * timeout;
+            transfer.prolong_if_late(deadline, timeout);
+            if is_committing {
+                transfer.deadline = deadline.min(transfer.began_at + TRANSFER_TIMEOUTS_MAX * timeout);
+            }
         }
-        if now >= transfer.deadline {
+        let LeadershipTransfer { to, began_at, deadline, late_deadline, asked_at } = *transfer;
+        let may_go_on =
+            || late_deadline.is_some_and(|deadline| now < deadline) && self.is_worth_waiting_for(now, to);
+        if now >= deadline && !may_go_on() {
+            let Role::Leader(leader) = &mut self.role else { return };
             leader.leadership_transfer = None;
             return self.note("the leadership transfer failed: this node is still the leader".into());
         }
@@ -152,6 +186,16 @@ impl Replica {
         }
     }
 
+    /// Whether only the speed of this node's links keeps a successor from taking over. On a thin link, a follower is
+    /// silent for longer than an election timeout between two packets.
+    fn is_worth_waiting_for(&self, now: Time, successor: Option<NodeId>) -> bool {
+        let silence_max = TRANSFER_TIMEOUTS_MAX * self.settings.election_timeout;
+        let progress = successor.and_then(|node| self.follower(node));
+        self.obstacle.is_none()
+            && progress
+                .is_some_and(|progress| progress.is_heard(now, silence_max) && progress.obstacle.is_none())
+    }
+
     /// Asks a follower to campaign. If `needs` is not 0, the follower does not campaign, but finds out
     /// whether `needs` replicas would vote for it.
     pub(super) fn ask_to_campaign(&mut self, now: Time, to: NodeId, needs: u8) {
@@ -160,7 +204,7 @@ impl Replica {
             // (R22).
             leader.confirmations.has_lease_ended = true;
             if let Some(transfer) = &mut leader.leadership_transfer {
-                transfer.asked_at = Some(now);
+                transfer.note_request(now, self.settings.election_timeout);
             }
         }
         let term = self.hard_state.term;

@@ -179,7 +179,7 @@ impl Replica {
             self.succession.recent_transfers = attempts + 1;
             self.succession.last_transfer_at = now;
             self.succession.successors_tried += 1;
-            self.begin_leadership_transfer(now, Some(to));
+            self.begin_leadership_transfer(now, Some(to), rank == Rank::Late);
             self.note(format!(
                 "transferring leadership to node {to}: its rank is {successor_rank}, and this node's is {rank}"
             ));
@@ -254,8 +254,10 @@ impl Replica {
     /// How long a leader and its followers tolerate each other's silence. Full links drop packets, and TCP then pauses
     /// for longer than an election timeout. No election cures that.
     pub(super) fn silence_timeout(&self) -> Time {
-        self.settings.election_timeout
-            * if self.succession.survey.has_sustained_overload { HEAD_START_TIMEOUTS } else { 1 }
+        // A congested leader's report of its overload waits behind its entries.
+        let is_overloaded = self.succession.survey.has_sustained_overload
+            || self.leader.is_some_and(|leader| self.is_congested(leader));
+        self.settings.election_timeout * if is_overloaded { HEAD_START_TIMEOUTS } else { 1 }
     }
 
     pub(super) fn tolerates_leader_silence(&self, now: Time) -> bool {

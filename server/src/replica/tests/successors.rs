@@ -666,3 +666,83 @@ fn a_chosen_leader_stays_in_an_overload_although_writes_need_its_predecessor() {
     cluster.iterate(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
     assert_eq!(overload(&mut cluster, 1_000, 200), Some(2));
 }
+
+/// A leader of 3 of 3 that transfers its leadership to node 2. Its log drains once the disks work.
+fn transfer_behind_a_backlog(is_late: bool) -> Cluster {
+    let mut cluster = without(3, 3, &[]);
+    cluster.propose(b"backlog").unwrap();
+    cluster.iterate(1, |replica, now| replica.begin_leadership_transfer(now, Some(node(2)), is_late));
+    cluster
+}
+
+/// Lets messages pass for so many election timeouts, while no disk works. Returns whether node 1 still transfers.
+fn still_transfers_after(cluster: &mut Cluster, timeouts: u32) -> bool {
+    for _ in 0..(timeouts * ELECTION_TIMEOUT).as_millis() / HEARTBEAT.as_millis() {
+        cluster.advance(HEARTBEAT);
+        cluster.pairs().into_iter().for_each(|(from, to)| cluster.deliver(from, to));
+    }
+    cluster.replica(1).is_handing_over()
+}
+
+#[test]
+fn only_a_late_leader_lets_its_log_drain_for_long_before_a_transfer() {
+    assert!(!still_transfers_after(&mut transfer_behind_a_backlog(false), 11));
+    assert!(!still_transfers_after(&mut transfer_behind_a_backlog(true), 101));
+    let mut cluster = transfer_behind_a_backlog(true);
+    assert!(still_transfers_after(&mut cluster, 30));
+    pass(&mut cluster, 2);
+    assert_eq!(cluster.leader(), Some(2));
+}
+
+#[test]
+fn a_late_leader_does_not_wait_for_a_successor_that_is_gone() {
+    let mut cluster = transfer_behind_a_backlog(true);
+    assert!(still_transfers_after(&mut cluster, 30));
+    cluster.isolate(2);
+    assert!(!still_transfers_after(&mut cluster, 1));
+}
+
+#[test]
+fn the_election_after_a_slow_drain_may_take_as_long_as_the_drain() {
+    let mut cluster = transfer_behind_a_backlog(true);
+    assert!(still_transfers_after(&mut cluster, 20));
+    // The request to campaign is lost.
+    cluster.iterate(1, |replica, now| replica.ask_to_campaign(now, node(2), 0));
+    cluster.link(1, 2).queue.clear();
+    assert!(still_transfers_after(&mut cluster, 20));
+    assert!(!still_transfers_after(&mut cluster, 4));
+}
+
+#[test]
+fn a_successor_waits_longer_for_its_pre_votes_in_an_overload() {
+    for is_overloaded in [false, true] {
+        let mut cluster = without(3, 2, &[3]);
+        cluster.iterate(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
+        cluster.iterate(2, |replica, _| replica.survey().has_sustained_overload = is_overloaded);
+        cluster.deliver(1, 2);
+        cluster.deliver(2, 1);
+        cluster.now += ELECTION_TIMEOUT * 3 / 2;
+        cluster.deliver(1, 2);
+        assert_eq!(cluster.replica(2).term() > 1, is_overloaded);
+    }
+}
+
+#[test]
+fn followers_tolerate_the_silence_of_a_congested_leader_that_no_other_node_would_surpass() {
+    for is_congested in [false, true] {
+        let mut cluster = without(3, 2, &[]);
+        for (id, other) in [(2, 3), (3, 2)].into_iter().filter(|_| is_congested) {
+            cluster.iterate(id, |replica, _| {
+                let survey = replica.survey();
+                (survey.congested, survey.silent) = (node(1).into(), node(1).into());
+                survey.reports.entry(node(other)).or_default().clogged_leader = Some(node(1));
+            });
+        }
+        pass_among(
+            &mut cluster,
+            &[2, 3],
+            (3 * ELECTION_TIMEOUT.as_millis() / HEARTBEAT.as_millis()) as usize,
+        );
+        assert_eq!(cluster.replica(2).term() == 1, is_congested);
+    }
+}
