@@ -8,6 +8,9 @@ use crate::runtime;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 
+/// This bound keeps the shift from overflowing.
+const DOUBLINGS_MAX: u32 = 16;
+
 /// The pauses between retries. Each is twice as long as the one before, up to a maximum. Each is then
 /// shortened at random, by up to a half, so that clients do not all retry at the same time.
 #[derive(Debug)]
@@ -22,8 +25,7 @@ impl Backoff {
     }
 
     pub(crate) fn next_pause(&mut self) -> Duration {
-        // The exponent is capped, so that the shift cannot overflow.
-        let full_pause = FIRST_PAUSE.saturating_mul(1 << self.tries.min(16)).min(self.pause_max);
+        let full_pause = FIRST_PAUSE.saturating_mul(1 << self.tries.min(DOUBLINGS_MAX)).min(self.pause_max);
         self.tries += 1;
         full_pause.mul_f64(0.5 + runtime::random_fraction() / 2.0)
     }
@@ -69,6 +71,11 @@ impl RetryPauses {
             self.backoff.reset();
         }
         is_new
+    }
+
+    /// Leaves out the short pauses.
+    pub(crate) fn skip_to_longest(&mut self) {
+        self.backoff.tries = DOUBLINGS_MAX;
     }
 
     /// Returns the next pause. `changes_server` says whether the next try goes to another server.

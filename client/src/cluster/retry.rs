@@ -23,6 +23,10 @@ use quorate_protocol::{SequenceNumber, SessionId, limits};
 
 use crate::model::error::{Appended, Error, LinkError, Unknown, Why, is_temporary};
 
+/// A call gives up after this many refusals for lack of a quorum. The first may come from an old leader that does not
+/// know the new one. Two long pauses lie between the others, in which TCP can repeat a follower's lost acknowledgement.
+const NO_QUORUM_REFUSALS_MAX: u8 = 4;
+
 /// The session of a write, and the write's number in it. A write keeps both for all its tries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct WriteId {
@@ -206,10 +210,9 @@ pub(crate) struct Attempts {
     /// Whether a leader has reported the write as committed. This stays true if the client then sends the
     /// write to another leader, which may still report it as uncommitted.
     is_committed: bool,
-    /// Whether a leader has already refused the call for lack of a quorum. The first such refusal may come
-    /// from an old leader that does not know the new one. The second one ends the call, unless an earlier try
-    /// may have been carried out.
-    lacks_quorum: bool,
+    /// How often a leader has refused the call for lack of a quorum. [`NO_QUORUM_REFUSALS_MAX`] of them end the call,
+    /// unless an earlier try may have been carried out.
+    no_quorum_refusals: u8,
     /// The failure to report if time runs out: the latest one, unless an earlier one is more useful. Boxed, as
     /// most calls have none.
     best_failure: Option<Box<TryFailure>>,
@@ -223,7 +226,7 @@ impl Attempts {
             unknown_reason: None,
             appended: None,
             is_committed: false,
-            lacks_quorum: false,
+            no_quorum_refusals: 0,
             best_failure: None,
         }
     }
@@ -249,7 +252,7 @@ impl Attempts {
 
     /// Whether a leader has already refused the call for lack of a quorum.
     pub(crate) fn lacks_quorum(&self) -> bool {
-        self.lacks_quorum
+        self.no_quorum_refusals > 0
     }
 
     /// Decides what to do after a try without a result.
@@ -301,11 +304,12 @@ impl Attempts {
             self.unknown_reason = Some(Why::Refused(refusal.to_string().into()));
             return RetryDecision::Fail(self.error_or_unknown(Error::Refused(refusal)));
         }
+        let lacks_quorum = matches!(refusal, Refusal::NoQuorum { .. });
+        self.no_quorum_refusals = self.no_quorum_refusals.saturating_add(lacks_quorum.into());
+        let may_regain_quorum = lacks_quorum && self.no_quorum_refusals < NO_QUORUM_REFUSALS_MAX;
         // If an earlier try may have been carried out, go on in spite of the refusal: a further try can still
         // return the result.
-        let is_first_without_quorum =
-            matches!(refusal, Refusal::NoQuorum { .. }) && !std::mem::replace(&mut self.lacks_quorum, true);
-        if is_temporary(&refusal) || is_first_without_quorum || self.unknown_reason.is_some() {
+        if is_temporary(&refusal) || may_regain_quorum || self.unknown_reason.is_some() {
             return self.retry(TryFailure::Refused(refusal));
         }
         RetryDecision::Fail(Error::Refused(refusal))
@@ -451,11 +455,13 @@ mod tests {
         assert_eq!(attempts.note_failure(not_ready()), RetryDecision::Retry);
         let no_quorum = Refusal::NoQuorum { have: 1, need: 2 };
         let refused = || TryFailure::Refused(no_quorum.clone());
-        assert_eq!(
-            attempts.note_failure(refused()),
-            RetryDecision::Retry,
-            "it may not know yet that another leads"
-        );
+        for _ in 1..NO_QUORUM_REFUSALS_MAX {
+            assert_eq!(
+                attempts.note_failure(refused()),
+                RetryDecision::Retry,
+                "another may lead, or answer late"
+            );
+        }
         assert_eq!(attempts.note_failure(refused()), RetryDecision::Fail(Error::Refused(no_quorum.clone())));
         let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
         attempts.note_failure(not_ready());

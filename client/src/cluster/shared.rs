@@ -176,6 +176,7 @@ impl Shared {
             return None;
         }
         let was_bound = servers.route.is_bound_to_cluster();
+        let old_leader = servers.route.leader();
         let result = update(&mut servers.route);
         let Servers { route, links, traced_leader, .. } = &mut *servers;
         for (index, address) in route.addresses().enumerate() {
@@ -200,7 +201,10 @@ impl Shared {
         let is_new_leader =
             |index: &usize| cfg!(feature = "tracing") && traced_leader.replace(*index) != Some(*index);
         let new_leader = route.leader().filter(is_new_leader).map(|index| links[index].address.clone());
+        let named_leader =
+            route.leader().filter(|index| Some(*index) != old_leader).map(|index| links[index].clone());
         drop(servers);
+        named_leader.inspect(|link| link.note_leader());
         new_leader.inspect(|leader| trace::leader_changed(leader));
         unformed_links.iter().for_each(|link| self.replace_link(link, None));
         old_links.iter().chain(&unformed_links).for_each(|link| link.close());

@@ -454,7 +454,7 @@ fn why_unreachable(text: &str) -> Reason {
 /// Whether a refusal is temporary, so that the client retries without telling the caller.
 ///
 /// [`Refusal::NoQuorum`] does not count as temporary: lost replicas rarely come back within one call, and the
-/// caller should know. A call is still retried after its first `NoQuorum`, as another node may lead by now.
+/// caller should know. A call is still retried for a moment, as a packet may be late, or another node may lead by now.
 pub(crate) fn is_temporary(refusal: &Refusal) -> bool {
     match refusal {
         Refusal::NotLeader { .. }

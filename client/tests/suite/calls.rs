@@ -137,12 +137,12 @@ fn a_call_outside_a_session_ends_if_its_server_says_that_the_session_has_expired
 }
 
 #[test]
-fn no_quorum_is_believed_when_it_is_said_again() {
+fn no_quorum_is_believed_when_it_is_said_four_times() {
     let (address, refused) = always(Refusal::NoQuorum { have: 1, need: 2 });
     let client = client([address]);
     let error = block_on(client.set("a", "1")).unwrap_err();
     assert_eq!(error, Error::Refused(Refusal::NoQuorum { have: 1, need: 2 }));
-    assert_eq!(refused.try_iter().count(), 2);
+    assert_eq!(refused.try_iter().count(), 4);
 }
 
 #[test]

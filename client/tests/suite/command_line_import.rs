@@ -64,7 +64,7 @@ fn an_import_that_is_refused_says_which_lines_are_written() {
     assert_eq!(session.unwrap().sequence, 1, "it is written in a session");
     peer.answer(id, written(2));
     feed(&mut import, "b");
-    for _ in 0..2 {
+    for _ in 0..4 {
         let (id, _) = peer.write();
         peer.answer(id, Outcome::Refused(Refusal::NoQuorum { have: 1, need: 2 }));
     }
@@ -153,10 +153,8 @@ fn an_import_whose_lines_are_refused_says_so_although_no_other_line_comes() {
     let server = Fake::start();
     let (mut import, mut peer, id) = start_import(&server);
     peer.answer(id, Outcome::Refused(Refusal::NoQuorum { have: 1, need: 2 }));
-    let id = peer.id();
-    peer.answer(id, Outcome::Refused(Refusal::NoQuorum { have: 1, need: 2 }));
-    let id = peer.id();
-    peer.answer(id, written(3));
+    (0..3).for_each(|_| peer.answer_next(Outcome::Refused(Refusal::NoQuorum { have: 1, need: 2 })));
+    peer.answer_next(written(3));
     let (code, stdout, stderr) = end_by_itself(&mut import);
     assert_eq!((code, stdout.as_str()), (Some(4), "0 lines written, 0 skipped\n"), "{stderr}");
     assert!(stderr.contains("some lines may already be written: continue with line 1"), "{stderr}");

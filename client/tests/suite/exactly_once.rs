@@ -228,7 +228,7 @@ fn a_session_that_cannot_be_opened_is_the_writes_error() {
     let server = Fake::start();
     let client = client(&[&server]);
     let script = server.script(move |mut peer| {
-        for _ in 0..2 {
+        for _ in 0..4 {
             let (id, ()) = peer.request(|operation| assert_eq!(operation, &Operation::OpenSession));
             peer.answer(id, Outcome::Refused(Refusal::NoQuorum { have: 1, need: 2 }));
         }

@@ -105,7 +105,7 @@ fn writes_that_lack_a_quorum_send_no_later_call_to_a_server_that_hangs() {
     hung.set_nonblocking(true).unwrap();
     let client = client([leader.address.clone(), follower, hung.local_addr().unwrap().to_string()]);
     let script = leader.script(move |mut peer| {
-        for _ in 0..4 {
+        for _ in 0..8 {
             peer.answer_next(Outcome::Refused(Refusal::NoQuorum { have: 1, need: 2 }));
         }
         peer.answer_next(written(7));

@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use futures_lite::future::{self, block_on, poll_once};
 use quorate_client::internal::join_all;
-use quorate_client::runtime::Timer;
+use quorate_client::runtime::{self, Timer};
 use quorate_client::{Acks, Client, Consistency, Error, ErrorKind, starting_with};
+use quorate_protocol::parse_prefix;
+use quorate_protocol::response::{Outcome, Refusal};
 
-use crate::fake::calls::in_time;
-use crate::fake::simulated::{Simulation, success};
-use crate::fake::written;
+use crate::fake::calls::{client, in_time};
+use crate::fake::simulated::{Simulation, is_write, success};
+use crate::fake::{not_leader, written};
 use crate::proxy::{Network, Proxy};
 use crate::shards::{builder, connect};
 
@@ -113,6 +115,39 @@ fn a_call_that_is_held_back_in_an_outage_names_the_silent_server() {
     let error = sim.run(brief.set("held", vec![0; 1 << 20])).unwrap_err();
     assert!(matches!(&error, Error::Unreachable(why) if why.starts_with(&server.address())), "{error}");
     sim.run(sent).unwrap();
+}
+
+#[test]
+fn a_server_that_may_not_lead_gets_one_write_of_a_burst_and_the_leader_gets_all() {
+    let sim = Simulation::start();
+    let leader = sim.script(async |connection| {
+        connection.welcome().await;
+        let mut ids = Vec::new();
+        for _ in 0..10 {
+            ids.push(parse_prefix(&connection.request().await.unwrap()).unwrap());
+        }
+        ids.into_iter().for_each(|id| connection.answer(id, written(1)));
+        connection.serve(success).await;
+    });
+    let address = leader.address();
+    let follower = sim.serve(move |_| Some(not_leader(Some(&address))));
+    let client = client([follower.address()]);
+    let began = runtime::now();
+    let writes = (0..10).map(|_| client.set("key", [0; 20_000]).into_future());
+    assert!(sim.run(join_all(writes.collect())).iter().all(Result::is_ok));
+    assert_eq!([follower, leader].map(|server| server.count(is_write)), [1, 10]);
+    assert!(runtime::now() < began + Duration::from_millis(40), "no write has waited for a ping");
+}
+
+#[test]
+fn a_quorum_that_is_missing_for_a_moment_fails_no_write() {
+    let sim = Simulation::start();
+    let back_at = runtime::now() + Duration::from_millis(190);
+    let server = sim.serve(move |request| match runtime::now() < back_at {
+        true => Some(Outcome::Refused(Refusal::NoQuorum { have: 1, need: 2 })),
+        false => success(request),
+    });
+    sim.run(client([server.address()]).set("key", "v")).unwrap();
 }
 
 #[test]

@@ -132,6 +132,11 @@ impl Call<'_> {
                 self.shared.mark(link, Route::avoid_without_quorum);
                 true
             }
+            // Each try uploads the write again, so there are few, and they wait as long as they may.
+            Refusal::NoQuorum { .. } => {
+                self.pauses().skip_to_longest();
+                self.shared.note_refusal(link, refusal)
+            }
             // A new leader is worth a try at once, even at the same address: the server may have just been elected.
             Refusal::NotLeader { leader: Some(leader) } => {
                 let changes_server = self.shared.note_refusal(link, refusal);

@@ -218,7 +218,9 @@ impl<'a> Connection<'a> {
         let mut wakers = Vec::new();
         let mut state = lock(&link.state);
         state.open(connected.round_trip);
-        let server_limit = connected.welcome.limits.in_flight_max as usize;
+        let welcome = &connected.welcome;
+        state.lanes.is_leader = welcome.leader.as_ref().is_some_and(|leader| leader.node == welcome.node);
+        let server_limit = welcome.limits.in_flight_max as usize;
         // A server stops reading requests when its limit on unanswered requests is reached. Stay one below
         // that limit, so that the server can still read a ping that checks whether it is alive.
         state.in_flight_max = link.settings.in_flight_max.min(server_limit.saturating_sub(1)).max(1);
@@ -440,6 +442,7 @@ fn deliver(
     bytes: usize,
     wakers: &mut Vec<Waker>,
 ) {
+    state.note_role(&answer, wakers);
     match answer {
         Answer::Reply(reply) if !is_last => {
             if state.slots.answer_part(id, reply, bytes, wakers) {

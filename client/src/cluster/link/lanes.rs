@@ -6,6 +6,9 @@
 //!
 //! Requests may also be late because they wait at the server, which is for the server to handle. A ping
 //! [tells the two apart](is_delay_at_server), and requests that wait at the server leave their window.
+//!
+//! A server that takes no writes refuses each only after its upload. So only the leader gets a burst. Any other server
+//! gets one write, or a few tiny ones, and its refusal also ends the writes that are held.
 
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -22,7 +25,7 @@ use crate::cluster::deadline::Deadline;
 use crate::cluster::retry::TryFailure;
 use crate::model::error::{Error, LinkError};
 use crate::model::lock;
-use crate::model::reply::{Answer, Awaited};
+use crate::model::reply::{Answer, Awaited, Reply};
 use crate::runtime;
 
 const WRITE_LANE: usize = 0;
@@ -70,6 +73,8 @@ pub(super) struct Lanes {
     lanes: [Lane; 2],
     /// The expected size of the next answer to a read.
     read_estimate_bytes: usize,
+    /// Whether the server seems to lead, by its welcome, its answers to writes, or another server's hint.
+    pub(super) is_leader: bool,
     /// Whether a window has refused a held request since the last ping.
     pub(super) has_shed: bool,
     /// The server's last silence or refusal for overload, and its time.
@@ -86,6 +91,7 @@ impl Lanes {
             lanes: [INITIAL_WRITE_WINDOW, INITIAL_READ_WINDOW].map(lane),
             read_estimate_bytes: FIRST_READ_BYTES,
             cause: None,
+            is_leader: false,
             has_shed: false,
             created_at: runtime::now(),
         }
@@ -94,6 +100,14 @@ impl Lanes {
     /// Converts an instant to the time of the congestion windows, which counts from `created_at`.
     pub(super) fn window_time(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.created_at)
+    }
+
+    /// Whether a request of this size may be sent now.
+    #[inline]
+    fn admits(&self, lane_index: usize, time: Duration, size: usize, timeout: Duration) -> bool {
+        let window = &self.lanes[lane_index].window;
+        let wastes_little = || window.load() == 0 || window.load() + size <= INITIAL_WRITE_WINDOW.floor;
+        (self.is_leader || lane_index == READ_LANE || wastes_little()) && window.admits(time, size, timeout)
     }
 
     /// Notes an answer, even if its call has ended. Earlier requests that it has overtaken wait at the server.
@@ -106,8 +120,10 @@ impl Lanes {
             .position(|lane| lane.window.flights().next().is_some_and(|(oldest_id, ..)| oldest_id == id));
         let Some(lane_index) = in_order_lane.or_else(|| self.forget_overtaken(id, time)) else { return };
         self.lanes[lane_index].window.finish(time, 1);
-        if lane_index == READ_LANE {
-            self.read_estimate_bytes = next_read_estimate(self.read_estimate_bytes, bytes);
+        match lane_index {
+            READ_LANE => self.read_estimate_bytes = next_read_estimate(self.read_estimate_bytes, bytes),
+            // If the answer is a refusal, `note_role` corrects this.
+            _ => self.is_leader = true,
         }
     }
 
@@ -135,7 +151,7 @@ impl Lanes {
         let sent_at = self.window_time(sent_at);
         let now = self.window_time(runtime::now());
         for (lane_index, Lane { window, .. }) in self.lanes.iter_mut().enumerate() {
-            if is_delay_at_server(lane_index, window.age(now), now.saturating_sub(sent_at), is_prompt) {
+            if is_delay_at_server(lane_index, window, now, now.saturating_sub(sent_at), is_prompt) {
                 // The ping says nothing about the requests that were sent after it.
                 let count = window.flights().take_while(|(.., entered_at)| *entered_at <= sent_at).count();
                 window.pass(now, count);
@@ -173,14 +189,22 @@ fn needs_ping(oldest_age: Duration, round_trip: Duration) -> bool {
 ///
 /// ```text
 /// read:  the ping is prompt
-/// write: the ping is prompt, or age of the oldest write > 2 * time of the ping
+/// write: the ping is prompt, or age of the oldest write > 2 * time of the ping,
+///        or the write can afford a queue as long as the ping
 /// ```
 ///
 /// A prompt ping has met no queue. No ping is prompt once the round trip has risen, but a queue in the network delays
-/// a ping as much as a write. So a write that takes twice as long spends most of its time at the server. Reads differ:
-/// the server holds their answers back while the link is full, and a ping overtakes them.
-fn is_delay_at_server(lane_index: usize, oldest_age: Duration, ping_time: Duration, is_prompt: bool) -> bool {
-    is_prompt || lane_index == WRITE_LANE && oldest_age > 2 * ping_time
+/// a ping as much as a write. So a write that takes twice as long spends most of its time at the server, and no write
+/// is late because of a network that answers a ping soon enough. Reads differ: the server holds their answers back
+/// while the link is full, and a ping overtakes them.
+fn is_delay_at_server(
+    lane_index: usize,
+    window: &Window,
+    time: Duration,
+    ping_time: Duration,
+    is_prompt: bool,
+) -> bool {
+    is_prompt || lane_index == WRITE_LANE && (window.age(time) > 2 * ping_time || window.affords(ping_time))
 }
 
 /// Whether a lane should lower its target, as its held requests show that it sends more than the connection carries.
@@ -227,6 +251,11 @@ impl Link {
         }
     }
 
+    /// Notes that the server has been named as the leader.
+    pub(crate) fn note_leader(&self) {
+        lock(&self.state).lanes.is_leader = true;
+    }
+
     /// Notes that the server has refused a request for overload.
     pub(crate) fn note_overload(&self, refusal: &Refusal) {
         lock(&self.state).lanes.cause = Some((TryFailure::Refused(refusal.clone()), runtime::now()));
@@ -270,9 +299,10 @@ impl ConnectionState {
             let time = self.lanes.window_time(deadline.refreshed_at());
             let timeout = deadline.timeout;
             let size = self.lanes.window_cost(lane_index, bytes);
+            let is_admitted = self.lanes.admits(lane_index, time, size, timeout);
             let lane = &mut self.lanes.lanes[lane_index];
             // No request overtakes a held one of its lane. Otherwise small requests could starve a large one.
-            if has_waited || !lane.held.is_empty() || !lane.window.admits(time, size, timeout) {
+            if has_waited || !lane.held.is_empty() || !is_admitted {
                 let request = HeldRequest { id, deadline, waits_for_copies };
                 lane.held.push_back((request, self.output[frame_start..].into()));
                 lane.held_bytes += bytes;
@@ -325,7 +355,9 @@ impl ConnectionState {
             true => timeout_while_yielding(time_left, deadline.timeout),
             false => deadline.timeout,
         };
-        if !lane.window.admits(time, size, timeout) {
+        let is_admitted = self.lanes.admits(lane_index, time, size, timeout);
+        let lane = &mut self.lanes.lanes[lane_index];
+        if !is_admitted {
             if needs_ping(lane.window.age(time), self.liveness.round_trip) {
                 self.ping(now);
             }
@@ -340,6 +372,37 @@ impl ConnectionState {
         frame::copy_request(&frame, deadline_ms, &mut self.output);
         self.note_queued_frame(id, frame_start);
         true
+    }
+
+    /// Learns from an answer whether the server takes writes. A ping may have taken the request out of its window.
+    #[inline(always)]
+    pub(super) fn note_role(&mut self, answer: &Answer, wakers: &mut Vec<Waker>) {
+        match answer {
+            Answer::Reply(Reply::Region(_))
+            | Answer::Uncommitted(_)
+            | Answer::Refused(Refusal::Overloaded(_)) => {
+                self.lanes.is_leader = true;
+            }
+            Answer::Reply(reply) => self.lanes.is_leader |= reply.receipt().is_some(),
+            Answer::Refused(
+                refusal @ (Refusal::NotLeader { .. } | Refusal::NotReady(_) | Refusal::Stopping),
+            ) => {
+                self.lanes.is_leader = false;
+                self.refuse_held_writes(refusal, wakers);
+            }
+            _ => {}
+        }
+    }
+
+    #[cold]
+    fn refuse_held_writes(&mut self, refusal: &Refusal, wakers: &mut Vec<Waker>) {
+        let lane = &mut self.lanes.lanes[WRITE_LANE];
+        lane.held_bytes = 0;
+        for (request, _) in lane.held.drain(..) {
+            if self.slots.is_held(request.id) {
+                self.slots.end(request.id, Answer::Refused(refusal.clone()), wakers);
+            }
+        }
     }
 
     /// Wakes the calls that wait for buffer space, once each lane holds less than half of its limit.
@@ -381,19 +444,23 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_ping_frees_the_window_only_of_writes_that_take_over_twice_as_long() {
+    fn a_slow_ping_frees_the_window_of_writes_that_can_afford_it_or_take_over_twice_as_long() {
         let sim = Simulation::start();
-        for (lane, ms_before_ping, load) in
-            [(WRITE_LANE, 100, 1000), (WRITE_LANE, 300, 0), (READ_LANE, 300, 1000)]
-        {
+        for (lane, timeout_ms, ms_before_ping, ping_ms, load) in [
+            (WRITE_LANE, 500, 100, 200, 1000),
+            (WRITE_LANE, 500, 300, 200, 0),
+            (WRITE_LANE, 2000, 100, 200, 0),
+            (WRITE_LANE, 60_000, 100, 800, 1000),
+            (READ_LANE, 2000, 300, 200, 1000),
+        ] {
             let mut lanes = Lanes::new(Duration::ZERO);
-            let work = Work { size: 1000, timeout: Duration::from_secs(2), is_single: true };
+            let work = Work { size: 1000, timeout: Duration::from_millis(timeout_ms), is_single: true };
             lanes.lanes[lane].window.enter(Duration::ZERO, 1, work);
             sim.run(Timer::after(Duration::from_millis(ms_before_ping)));
             let sent_at = runtime::now();
-            sim.run(Timer::after(Duration::from_millis(200)));
+            sim.run(Timer::after(Duration::from_millis(ping_ms)));
             lanes.note_ping_answered(sent_at, false);
-            assert_eq!(lanes.lanes[lane].window.load(), load);
+            assert_eq!(lanes.lanes[lane].window.load(), load, "{timeout_ms} {ms_before_ping}");
         }
     }
 }

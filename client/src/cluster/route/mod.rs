@@ -19,8 +19,8 @@
 //! - If a node was replaced and its old machine still answers, two servers have the same node number. When
 //!   calls for the leader go to the old machine, it says that it does not lead, and the client forgets its
 //!   number. So the next call finds the new one.
-//! - When a server fails, many calls report it. Only the first report makes calls go to another server. The
-//!   later ones change nothing.
+//! - When a server fails, many calls report it. Only the first report makes calls go to another server. A
+//!   later one counts only if it names the leader while none is known.
 //! - A firewall may hide all addresses that the nodes advertise. Once one of them has failed, the search for the leader
 //!   waits at none that has never answered. The client dials those [in the background](Route::take_dials).
 
@@ -425,6 +425,12 @@ impl Route {
     pub(crate) fn note_not_leader(&mut self, index: usize, hint: Option<&NodeAddress>) -> bool {
         // Many calls report the same refusal, and only the first may advance the search.
         if self.server_for_leader() != index {
+            // But a later one may name the leader that the first could not.
+            if self.leader.is_none() {
+                let leader = hint.and_then(|hint| self.resolve_leader_hint(index, hint));
+                self.leader =
+                    leader.filter(|&leader| leader != index && self.servers[leader].avoided_at.is_none());
+            }
             return true;
         }
         if let Some(hint) = hint.filter(|hint| self.servers[index].has_introduced_itself_as(hint)) {

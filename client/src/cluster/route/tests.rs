@@ -119,6 +119,16 @@ fn many_calls_with_the_same_news_move_on_once() {
 }
 
 #[test]
+fn a_later_refusal_may_name_the_leader_that_the_first_could_not() {
+    let mut route = route(&["host1:7401", "host2:7401", "host3:7401"]);
+    route.note_not_leader(0, None);
+    route.note_not_leader(0, Some(&node(3)));
+    assert_eq!(route.server_for_leader(), 2);
+    route.note_not_leader(0, Some(&node(2)));
+    assert_eq!(route.server_for_leader(), 2, "a known leader has to refuse for itself");
+}
+
+#[test]
 fn a_leader_that_is_lost_is_left_for_one_that_is_not() {
     let mut route = route(&["a:1", "b:1", "c:1"]);
     route.note_connection_loss(1, None, Instant::now());
