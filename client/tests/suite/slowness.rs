@@ -121,7 +121,7 @@ fn a_call_that_is_held_back_in_an_outage_names_the_silent_server() {
 fn a_server_that_may_not_lead_gets_one_write_of_a_burst_and_the_leader_gets_all() {
     let sim = Simulation::start();
     let leader = sim.script(async |connection| {
-        connection.welcome().await;
+        connection.welcome_as_leader().await;
         let mut ids = Vec::new();
         for _ in 0..10 {
             ids.push(parse_prefix(&connection.request().await.unwrap()).unwrap());

@@ -10,6 +10,10 @@ const QUEUE_SHARE: f64 = 1.0 / 3.0;
 /// A timeout of fewer round trips leaves the limit too little time to grow, so the first burst must be larger.
 const GROWTH_ROUND_TRIPS: f64 = 20.0;
 
+/// What looks like a queue may be a higher latency, and the rate may only show what a light sender has offered. So a
+/// path that is not full still takes one of so many parts of its burst. More would let several floods congest a link.
+const DOUBTFUL_BURST_PARTS: f64 = 32.0;
+
 /// The delay of a full path varies up to this multiple of the target. Slower work is late.
 pub(super) const LATE_TARGETS: f64 = 1.5;
 
@@ -31,9 +35,10 @@ impl Window {
     /// The load up to which work may enter now. The first case that applies counts:
     ///
     /// ```text
-    /// the oldest work is late            floor
-    /// the path is full, or has a queue   max(floor, rate × target)
-    /// otherwise                          max(floor, peak_limit, initial_burst)
+    /// the oldest work is late   floor
+    /// the path is full          max(floor, rate × target)
+    /// the path has a queue      max(floor, rate × target, initial.burst / DOUBTFUL_BURST_PARTS)
+    /// otherwise                 max(floor, peak_limit, initial_burst)
     /// ```
     ///
     /// The rate falls while a sender is quiet, although the path is as fast as before. So a path without a queue
@@ -45,8 +50,10 @@ impl Window {
         let has_queue = age > self.recent_latency + JITTER.as_secs_f64();
         let limit = if age > LATE_TARGETS * target {
             0.0
-        } else if self.is_full(now) || has_queue {
+        } else if self.is_full(now) {
             self.rate * target
+        } else if has_queue {
+            (self.rate * target).max(self.initial.burst as f64 / DOUBTFUL_BURST_PARTS)
         } else {
             self.peak_limit.max(self.initial_burst(burst_timeout))
         };

@@ -78,7 +78,7 @@ impl Sender {
 
     fn try_send(&mut self, now: Duration, size: usize, left: Duration) -> bool {
         let has_waited = left < TIMEOUT;
-        let timeout = left.max(TIMEOUT / 2);
+        let timeout = left.max(TIMEOUT * 5 / 8);
         let load = self.log.window.load();
         if self.is_leader && (load == 0 || load + size <= self.log.limit(now, has_waited)) {
             self.log.enter(now, self.sent + 1, size, true, has_waited);
@@ -544,4 +544,14 @@ fn a_log_that_expects_a_backlog_needs_one_commit_more_for_its_whole_burst() {
     log.enter(ms(0), 1, 64 << 10, false, false);
     log.finish(ms(5), 1);
     assert!(log.limit(ms(5), false) >= 255 << 10, "{}", log.limit(ms(5), false));
+}
+
+#[test]
+fn a_light_sender_goes_on_when_the_latency_rises_unless_the_path_is_full() {
+    let admits = |is_full, size| {
+        let mut window = loaded_window(is_full);
+        window.initial.burst = 256 << 10;
+        window.admits(ms(300), size, TIMEOUT)
+    };
+    assert_eq!([admits(false, 7000), admits(false, 8000), admits(true, 1000)], [true, false, false]);
 }

@@ -218,14 +218,15 @@ fn yields_to_others(lane_index: usize, window: &Window, time: Duration) -> bool 
 /// The timeout from which a [yielding](yields_to_others) lane derives its target delay for a held request.
 ///
 /// ```text
-/// timeout' = clamp(time left, timeout / 2, timeout)
+/// timeout' = clamp(time left, 5/8 * timeout, timeout)
 /// ```
 ///
 /// A request that has waited can afford less of a queue. So a flood yields to other clients on its link. The lower
-/// bound keeps the window from collapsing when all held requests are close to their deadlines. It also limits the
-/// initial burst, which grows as the timeout shrinks.
+/// bound keeps the window from collapsing when all held requests are close to their deadlines: the target may be half
+/// of this time, and must exceed the quarter of the timeout that a light client's call may take. The bound also limits
+/// the initial burst, which grows as the timeout shrinks.
 fn timeout_while_yielding(time_left: Duration, timeout: Duration) -> Duration {
-    time_left.clamp(timeout / 2, timeout)
+    time_left.clamp(timeout * 5 / 8, timeout)
 }
 
 fn lane_of(traffic: Traffic) -> Option<usize> {

@@ -126,6 +126,13 @@ impl Connection {
         self
     }
 
+    pub(crate) async fn welcome_as_leader(&self) {
+        let _hello = self.frame().await;
+        let own = node_address(&self.server.address());
+        self.endpoint
+            .send(&Reply::Welcome(Welcome { leader: Some(own.clone()), ..welcome(own.node, 1 << 16) }));
+    }
+
     /// Welcomes the client as one of the nodes behind a load balancer. Node 9 leads, at an address that refuses.
     pub(crate) async fn welcome_as(&self, id: u8) -> &Self {
         self.welcome_naming(id, OUT_OF_REACH).await
