@@ -11,7 +11,7 @@ const QUEUE_SHARE: f64 = 1.0 / 3.0;
 const GROWTH_ROUND_TRIPS: f64 = 20.0;
 
 /// What looks like a queue may be a higher latency, and the rate may only show what a light sender has offered. So a
-/// path that is not full still takes one of so many parts of its burst. More would let several floods congest a link.
+/// path that is not full still takes its burst divided by this number. More would let several floods congest a link.
 const DOUBTFUL_BURST_PARTS: f64 = 32.0;
 
 /// The delay of a full path varies up to this multiple of the target. Slower work is late.

@@ -10,7 +10,7 @@
 //! | latency | How long work takes on the empty path |
 //! | rate | The bytes that the path finishes in a second |
 //! | target | The delay that the window aims at: two latencies, and a queue of up to a third of the timeout |
-//! | full | Work has recently taken nearly its target, or has been refused, or the owner has noted congestion. A log stays full while writes wait |
+//! | full | Work has recently taken nearly its target, or has been refused, or the owner has noted congestion. A full log stays so while writes wait |
 //! | late | Work has taken much longer than its target |
 //! | flood | A sender that offers more than the path can finish. The owner of the window says which sender does |
 //!

@@ -73,7 +73,7 @@ pub(super) struct Lanes {
     lanes: [Lane; 2],
     /// The expected size of the next answer to a read.
     read_estimate_bytes: usize,
-    /// Whether the server seems to lead, by its welcome, its answers to writes, or another server's hint.
+    /// Whether the server seems to lead, by its welcome, its answers, or another server's hint.
     pub(super) is_leader: bool,
     /// Whether a window has refused a held request since the last ping.
     pub(super) has_shed: bool,
@@ -120,10 +120,8 @@ impl Lanes {
             .position(|lane| lane.window.flights().next().is_some_and(|(oldest_id, ..)| oldest_id == id));
         let Some(lane_index) = in_order_lane.or_else(|| self.forget_overtaken(id, time)) else { return };
         self.lanes[lane_index].window.finish(time, 1);
-        match lane_index {
-            READ_LANE => self.read_estimate_bytes = next_read_estimate(self.read_estimate_bytes, bytes),
-            // If the answer is a refusal, `note_role` corrects this.
-            _ => self.is_leader = true,
+        if lane_index == READ_LANE {
+            self.read_estimate_bytes = next_read_estimate(self.read_estimate_bytes, bytes);
         }
     }
 
@@ -194,9 +192,9 @@ fn needs_ping(oldest_age: Duration, round_trip: Duration) -> bool {
 /// ```
 ///
 /// A prompt ping has met no queue. No ping is prompt once the round trip has risen, but a queue in the network delays
-/// a ping as much as a write. So a write that takes twice as long spends most of its time at the server, and no write
-/// is late because of a network that answers a ping soon enough. Reads differ: the server holds their answers back
-/// while the link is full, and a ping overtakes them.
+/// a ping as much as a write. So a write that takes twice as long spends most of its time at the server. And if the
+/// whole ping is shorter than the allowed queue, so is the queue in the network. Reads differ: the server holds their
+/// answers back while the link is full, and a ping overtakes them.
 fn is_delay_at_server(
     lane_index: usize,
     window: &Window,
@@ -222,9 +220,9 @@ fn yields_to_others(lane_index: usize, window: &Window, time: Duration) -> bool 
 /// ```
 ///
 /// A request that has waited can afford less of a queue. So a flood yields to other clients on its link. The lower
-/// bound keeps the window from collapsing when all held requests are close to their deadlines: the target may be half
-/// of this time, and must exceed the quarter of the timeout that a light client's call may take. The bound also limits
-/// the initial burst, which grows as the timeout shrinks.
+/// bound keeps the window from collapsing when all held requests are close to their deadlines: the target is at most
+/// half of this time, and needs room above the quarter of the timeout that a light client's call may take. The bound
+/// also limits the initial burst, which grows as the timeout shrinks.
 fn timeout_while_yielding(time_left: Duration, timeout: Duration) -> Duration {
     time_left.clamp(timeout * 5 / 8, timeout)
 }
@@ -375,19 +373,26 @@ impl ConnectionState {
         true
     }
 
-    /// Learns from an answer whether the server takes writes. A ping may have taken the request out of its window.
+    /// Learns from an answer whether the server leads. A wrong guess costs at most one burst, or one round trip.
     #[inline(always)]
     pub(super) fn note_role(&mut self, answer: &Answer, wakers: &mut Vec<Waker>) {
         match answer {
-            Answer::Reply(Reply::Region(_))
-            | Answer::Uncommitted(_)
-            | Answer::Refused(Refusal::Overloaded(_)) => {
-                self.lanes.is_leader = true;
-            }
+            Answer::Reply(Reply::Region(_)) | Answer::Uncommitted(_) => self.lanes.is_leader = true,
             Answer::Reply(reply) => self.lanes.is_leader |= reply.receipt().is_some(),
-            Answer::Refused(
-                refusal @ (Refusal::NotLeader { .. } | Refusal::NotReady(_) | Refusal::Stopping),
-            ) => {
+            Answer::Refused(refusal) => self.note_refusal(refusal, wakers),
+            _ => {}
+        }
+    }
+
+    #[cold]
+    fn note_refusal(&mut self, refusal: &Refusal, wakers: &mut Vec<Waker>) {
+        match refusal {
+            Refusal::Overloaded(_) | Refusal::NoQuorum { .. } | Refusal::Blocked(_) => {
+                self.lanes.is_leader = true
+            }
+            // A leader may say this of a single request, and take all others.
+            Refusal::NotReady(_) if self.lanes.is_leader => self.lanes.is_leader = false,
+            Refusal::NotReady(_) | Refusal::NotLeader { .. } | Refusal::Stopping => {
                 self.lanes.is_leader = false;
                 self.refuse_held_writes(refusal, wakers);
             }
@@ -395,7 +400,6 @@ impl ConnectionState {
         }
     }
 
-    #[cold]
     fn refuse_held_writes(&mut self, refusal: &Refusal, wakers: &mut Vec<Waker>) {
         let lane = &mut self.lanes.lanes[WRITE_LANE];
         lane.held_bytes = 0;

@@ -83,15 +83,24 @@ fn waiting_writes_keep_their_order_and_connections_take_turns() {
 }
 
 #[test]
-fn a_retry_gets_back_its_place_among_the_waiting_writes_of_its_session() {
-    let mut world = World::formed(3, 2);
-    let session = open_session(&mut world, 1);
-    world.congest(1, set("a", &large()));
-    for sequence in [3, 1, 4, 2] {
-        world.request(1, 8, sequence, write_in(session, sequence, &large()));
+fn a_retry_gets_back_its_place_among_the_waiting_writes_of_its_session_unless_it_is_a_floods() {
+    for (is_flood, order) in [(false, [1, 2, 3, 4]), (true, [3, 1, 4, 2])] {
+        let mut world = World::formed(3, 2);
+        let session = open_session(&mut world, 1);
+        world.congest(1, set("a", &large()));
+        for sequence in [3, 1, 4, 2] {
+            let (deadline_ms, value) = (100_000, large());
+            let request =
+                Request { id: sequence, deadline_ms, operation: write_in(session, sequence, &value) };
+            world.event(1, Event::Request { client: 8, request: request.into() });
+            if is_flood && sequence == 3 {
+                world.request_within(1, 8, 50, set("b", "1"));
+                world.stall(3);
+                assert!(matches!(world.answers(1)[0].refusal(), Refusal::Overloaded(_)));
+            }
+        }
+        assert_eq!(Vec::from_iter(world.drain(1)[1..].iter().map(Answer::id)), order);
     }
-    let done: Vec<_> = world.drain(1)[1..].iter().map(Answer::id).collect();
-    assert_eq!(done, [1, 2, 3, 4]);
 }
 
 #[test]

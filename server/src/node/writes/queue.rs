@@ -125,7 +125,7 @@ impl WriteQueue {
         if !self.waiting.is_flood(context.now, write.requester.client) {
             self.log.note_timeout(write.requester.timeout());
         }
-        self.waiting.push(write);
+        self.waiting.push(context.now, write);
         Ok(())
     }
 

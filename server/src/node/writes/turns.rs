@@ -4,7 +4,7 @@
 //! first, so a connection that uses less than an equal share passes the others. An idle connection saves up nothing:
 //! its account is raised to the *virtual time*, which follows the lowest account that waits.
 //!
-//! The writes of one connection keep their order, but a retry gets back its place among those of its session.
+//! The writes of one connection keep their order, but a retry may get back its place among those of its session.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -36,6 +36,18 @@ struct Account {
 }
 
 impl Account {
+    /// Queues a write last, or a retry before the later writes of its session.
+    ///
+    /// Otherwise a write could go last after each change of leader, until its time is up. But the retries of a flood
+    /// have too little time left, and would only end with an unknown outcome.
+    fn insert(&mut self, now: Time, write: HeldWrite) {
+        if now >= self.floods_until && self.writes.back().is_some_and(|last| write.precedes(last)) {
+            self.writes.insert(self.writes.partition_point(|other| !write.precedes(other)), write);
+        } else {
+            self.writes.push_back(write);
+        }
+    }
+
     /// The virtual time at which the first write is due.
     ///
     /// ```text
@@ -97,7 +109,7 @@ impl Turns {
         self.accounts.entry(client).and_modify(|account| account.floods_until = now + FLOOD_MEMORY);
     }
 
-    pub(super) fn push(&mut self, write: HeldWrite) {
+    pub(super) fn push(&mut self, now: Time, write: HeldWrite) {
         let lowest = self.by_served.first().map_or(0, |(served, _)| *served);
         let virtual_time = self.virtual_time.max(lowest);
         self.virtual_time = virtual_time;
@@ -107,9 +119,7 @@ impl Turns {
                 account.was_idle = true;
             }
             account.memory_bytes += write.memory_bytes();
-            // Otherwise a write could go last after each change of leader, until its time is up.
-            let younger_count = account.writes.iter().rev().take_while(|other| write.precedes(other)).count();
-            account.writes.insert(account.writes.len() - younger_count, write);
+            account.insert(now, write);
         });
     }
 
@@ -205,8 +215,8 @@ mod tests {
     #[test]
     fn a_rare_large_write_gets_its_turn_early_and_the_next_one_pays_for_that() {
         let mut turns = Turns::default();
-        (0..300).for_each(|_| turns.push(write(1, 1000)));
-        (0..2).for_each(|_| turns.push(write(APPLICATION, 100_000)));
+        (0..300).for_each(|_| turns.push(Time::ZERO, write(1, 1000)));
+        (0..2).for_each(|_| turns.push(Time::ZERO, write(APPLICATION, 100_000)));
         let places: Vec<_> = (0..302).filter(|_| serve(&mut turns) == APPLICATION).collect();
         assert!(matches!(places[..], [20..30, 190..200]), "{places:?}");
     }
@@ -214,8 +224,8 @@ mod tests {
     #[test]
     fn tiny_writes_pay_for_the_headers_of_their_entries() {
         let mut turns = Turns::default();
-        (0..1000).for_each(|_| turns.push(write(1, 0)));
-        (0..100).for_each(|_| turns.push(write(APPLICATION, 1000)));
+        (0..1000).for_each(|_| turns.push(Time::ZERO, write(1, 0)));
+        (0..100).for_each(|_| turns.push(Time::ZERO, write(APPLICATION, 1000)));
         let large_count = (0..1000).filter(|_| serve(&mut turns) == APPLICATION).count();
         let tiny_count = 1000 - large_count;
         assert!(tiny_count * entry::HEADER_BYTES < large_count * 1000, "{tiny_count} and {large_count}");
@@ -224,10 +234,10 @@ mod tests {
     #[test]
     fn ever_new_connections_do_not_pass_a_lasting_one_that_uses_little() {
         let mut turns = Turns::default();
-        (0..2).for_each(|client| turns.push(write(client, 10_000)));
+        (0..2).for_each(|client| turns.push(Time::ZERO, write(client, 10_000)));
         for new in 2..1000 {
-            turns.push(write(new, 10_000));
-            turns.push(write(APPLICATION, 100));
+            turns.push(Time::ZERO, write(new, 10_000));
+            turns.push(Time::ZERO, write(APPLICATION, 100));
             for client in [serve(&mut turns), serve(&mut turns)] {
                 if client != APPLICATION {
                     turns.remove(client);
@@ -240,8 +250,8 @@ mod tests {
     #[test]
     fn a_connection_with_a_backlog_of_large_writes_gets_no_early_turn() {
         let mut turns = Turns::default();
-        (0..20).for_each(|count| turns.push(write(count % 2, 25_000)));
-        (0..20).for_each(|_| turns.push(write(APPLICATION, 1000)));
+        (0..20).for_each(|count| turns.push(Time::ZERO, write(count % 2, 25_000)));
+        (0..20).for_each(|_| turns.push(Time::ZERO, write(APPLICATION, 1000)));
         assert!((0..20).all(|_| serve(&mut turns) == APPLICATION));
     }
 }
