@@ -13,7 +13,9 @@ fn a_last_batch_cut_at_any_byte_is_torn() {
         fs::write(&file, &bytes).unwrap();
         let (log, recovery) = open(directory.path());
         assert_eq!(recovery.last, 6, "cut at {cut}");
-        assert_eq!(recovery.torn.is_some(), cut > starts[2], "cut at {cut}");
+        // A batch begins with a checksum that differs in each run, so its first bytes may be zeros, too.
+        let has_remains = whole[starts[2]..cut].iter().any(|byte| *byte != 0);
+        assert_eq!(recovery.torn.is_some(), has_remains, "cut at {cut}");
         assert_eq!(contents(&log.reader()), indexes(1, 1..=6));
         drop(log);
         assert_eq!(open(directory.path()).1.torn, None, "what was torn is gone");
