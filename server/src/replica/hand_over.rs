@@ -56,7 +56,7 @@ pub(super) struct LeadershipTransfer {
     to: Option<NodeId>,
     began_at: Time,
     deadline: Time,
-    /// The second deadline of a leader that gives way for being late. It holds while the successor answers, and
+    /// The second deadline of a leader that steps down for being late. It holds while the successor answers, and
     /// neither node has an obstacle.
     late_deadline: Option<Time>,
     /// The time at which the leader last asked a follower to campaign.
