@@ -195,11 +195,11 @@ impl Window {
     /// delivery rate counts at once. So does a missed target, with the rate that follows from Little's law.
     fn update_rate(&mut self, sample: &Sample, target: Seconds, target_usage: f64) {
         let elapsed = sample.since(self.rate_measured_at);
-        let span = self.advance_span(elapsed, target);
+        self.update_average_rate(elapsed, target);
         let rate = if target_usage > 1.0 {
             self.rate.min(sample.load as f64 / sample.delay)
         } else {
-            self.average_rate(elapsed, span)
+            self.average_rate
         };
         self.rate = rate.max(sample.delivery_rate(target));
         self.rate_measured_at = sample.now;
@@ -207,15 +207,22 @@ impl Window {
         self.peak_limit = self.peak_limit.max(self.rate * target);
     }
 
-    /// A moving average in which the old rate counts as if it had lasted for `span`.
+    /// Updates a moving average in which the old rate counts as if it had lasted for `span`.
     ///
     /// ```text
-    /// average_rate = (rate × span + unmeasured_bytes) / (span + elapsed)
+    /// average_rate = (old_rate × span + unmeasured_bytes) / (span + elapsed)
+    /// old_rate     = rate, but during an extra span min(rate, average_rate)
     /// ```
     ///
     /// Weighting by time makes the average independent of how often work finishes.
-    fn average_rate(&self, elapsed: Seconds, span: Seconds) -> BytesPerSecond {
-        (self.rate * span + self.unmeasured_bytes as f64) / (span + elapsed)
+    ///
+    /// The first step of a sync can set the rate from the whole load. That rate already contains the bytes of the
+    /// later steps, so adding them to it would count them twice.
+    fn update_average_rate(&mut self, elapsed: Seconds, target: Seconds) {
+        let span = self.advance_span(elapsed, target);
+        let follows_long_sync = span - target > JITTER.as_secs_f64();
+        let old_rate = if follows_long_sync { self.rate.min(self.average_rate) } else { self.rate };
+        self.average_rate = (old_rate * span + self.unmeasured_bytes as f64) / (span + elapsed);
     }
 
     /// Returns the span of this average, and notes the extra span for the next.

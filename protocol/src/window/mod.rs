@@ -110,6 +110,8 @@ pub struct Window {
     probe_due_at: Seconds,
 
     rate: BytesPerSecond,
+    /// The last moving average, which `rate` exceeds after a higher delivery rate.
+    average_rate: BytesPerSecond,
     rate_measured_at: Duration,
     /// The bytes that have finished since `rate_measured_at`.
     unmeasured_bytes: usize,

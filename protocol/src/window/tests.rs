@@ -386,6 +386,26 @@ fn a_sync_that_is_applied_in_steps_gives_the_same_rate_as_one_that_is_applied_at
 }
 
 #[test]
+fn the_later_steps_of_a_sync_do_not_add_their_bytes_to_a_rate_that_contains_them() {
+    // The first sync time is within the target, and the second beyond it.
+    for sync in [ms(600), ms(800)] {
+        let mut window = Window::new(InitialWindow::default(), Duration::ZERO);
+        window.sync_time = sync.as_secs_f64();
+        let work = Work { size: 400_000, timeout: Duration::from_secs(2), is_single: false };
+        let true_rate = 6.0 * work.size as f64 / sync.as_secs_f64();
+        (0..6).for_each(|id| window.enter(Duration::ZERO, id, work));
+        for round in 1..=5 {
+            for id in 0..6 {
+                window.finish(round * sync, 1);
+                assert!(window.rate < 1.01 * true_rate, "{} in round {round}", window.rate);
+                window.enter(round * sync, id, work);
+            }
+        }
+        assert!(window.rate > 0.9 * true_rate, "{}", window.rate);
+    }
+}
+
+#[test]
 fn a_short_timeout_enlarges_the_first_burst_only_if_no_write_has_a_longer_one() {
     let burst_kib = |timeouts_ms: &[u64]| {
         let mut log = LogWindow::default();
