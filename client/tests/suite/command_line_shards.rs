@@ -30,12 +30,23 @@ fn json(servers: &str, arguments: &[&str]) -> Json {
 
 /// Runs a command that has to wait for its time limit. Returns standard output.
 pub(crate) fn waits(token: &str, servers: &str, line: &str, code: i32, words: &[&str]) -> String {
+    run_briefly(token, servers, line, code, words).unwrap_or_else(|failure| panic!("{failure}"))
+}
+
+/// Repeats a command until it shows a state that the nodes need time to reach, as after an election.
+fn comes_to_show(servers: &str, line: &str, words: &[&str]) -> String {
+    let attempt =
+        || run_briefly("", servers, line, 0, words).inspect_err(|failure| println!("{failure}")).ok();
+    wait_for(words[0], attempt)
+}
+
+fn run_briefly(token: &str, servers: &str, line: &str, code: i32, words: &[&str]) -> Result<String, String> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     command.args(["--servers", servers, "--timeout", "2s"]).args(line.split(' ')).env("QUORATE_TOKEN", token);
     let (exit, output, errors) = ended(command.ended());
     let text = format!("{output}{errors}").replace('\n', " ");
-    assert!(exit == Some(code) && words.iter().all(|words| text.contains(words)), "{line}: {exit:?} {text}");
-    output
+    let is_expected = exit == Some(code) && words.iter().all(|words| text.contains(words));
+    if is_expected { Ok(output) } else { Err(format!("{line}: {exit:?} {text}")) }
 }
 
 #[test]
@@ -119,7 +130,7 @@ fn a_shard_without_a_quorum_is_shown_and_does_not_hide_the_keys_of_another() {
     let (mut shards, first, second) = two_shards(3);
     let both = format!("{first},{second}");
     let text =
-        waits("", &both, "status", 0, &["well: all slots", "shard 1, 8192 slots", "shard 2, 8192 slots"]);
+        comes_to_show(&both, "status", &["well: all slots", "shard 1, 8192 slots", "shard 2, 8192 slots"]);
     assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
     let status = json(&second, &["status"]);
     assert_eq!((status.as_array().unwrap().len(), &status[0]["shard"]), (3, &2.into()));
@@ -127,13 +138,11 @@ fn a_shard_without_a_quorum_is_shown_and_does_not_hide_the_keys_of_another() {
     quorate(&first, &["set", "a", "1"]).printed();
 
     shards[0].kill(node(1)).unwrap();
-    waits("", &second, "shards", 0, &["takes writes, but has problems: see shard 1", "2 of 3"]);
+    comes_to_show(&second, "shards", &["takes writes, but has problems: see shard 1", "2 of 3"]);
     shards[0].kill(node(2)).unwrap();
-    waits(
-        "",
+    comes_to_show(
         &first,
         "status",
-        0,
         &["some keys cannot be written, and maybe not read: see shard 1", "no node leads"],
     );
     assert_eq!(waits("", &first, "get a", 0, &[]), "1\n");
