@@ -275,6 +275,7 @@ impl LogWindow {
         self.window.postpone_probe(now, self.window.target(self.timeout()));
         // The log was idle on purpose, which says nothing about its rate.
         self.window.rate_measured_at = now;
+        self.window.average_rate = self.window.rate;
     }
 
     /// Whether the bandwidth, and not the latency, has decided a batch's delay.

@@ -406,6 +406,21 @@ fn the_later_steps_of_a_sync_do_not_add_their_bytes_to_a_rate_that_contains_them
 }
 
 #[test]
+fn a_probe_after_a_long_sync_keeps_the_rate() {
+    let mut log = LogWindow::default();
+    log.note_timeout(TIMEOUT);
+    log.tick(ms(0), ms(300));
+    log.enter(ms(0), 1, 1_200_000, false, false);
+    log.finish(ms(300), 1);
+    let rate = log.window.rate;
+    log.window.note_full(ms(300));
+    log.window.probe_due_at = 0.0;
+    log.enter(ms(300), 2, 100, true, true);
+    log.finish(ms(360), 2);
+    assert!(log.window.rate >= rate, "{} after {rate}", log.window.rate);
+}
+
+#[test]
 fn a_short_timeout_enlarges_the_first_burst_only_if_no_write_has_a_longer_one() {
     let burst_kib = |timeouts_ms: &[u64]| {
         let mut log = LogWindow::default();
