@@ -10,8 +10,8 @@ pub(super) const AMPLE_BYTES: u64 = 256 << 20;
 /// The log leaves this much, and a small part of a checkpoint, for small files and for the file system's own needs.
 const MARGIN_BYTES: u64 = 2 << 20;
 
-/// A checkpoint leaves four blocks for small files. It begins by writing one, and the node must still store its votes.
-const SMALL_FILES_BYTES: u64 = 16 << 10;
+/// Beyond its size, a checkpoint takes a block for the file of checksums, and the rest of its own last block.
+const CHECKPOINT_OVERHEAD_BYTES: u64 = 8 << 10;
 
 /// With less space than three checkpoints plus this many bytes, a node reports that its disk is too small.
 const LOW_BYTES: u64 = 64 << 20;
@@ -96,7 +96,7 @@ impl Budget {
 
     /// Whether a checkpoint that begins now could fit. One that cannot would fill the disk, also for other programs.
     pub(crate) fn may_fit_checkpoint(&self) -> bool {
-        self.usable >= self.older + self.newest + self.log + self.data_min + SMALL_FILES_BYTES
+        self.usable >= self.older + self.newest + self.log + self.data_min + CHECKPOINT_OVERHEAD_BYTES
     }
 
     /// The data for which the disk has room; 0 if the next checkpoint does not fit.
@@ -119,7 +119,7 @@ impl Budget {
     /// Whether the next checkpoint fits once all reclaimable space is freed.
     fn can_make_room(&self) -> bool {
         let needed_log = self.log.saturating_sub(self.covered);
-        self.usable >= self.newest + self.next_checkpoint_bytes() + needed_log + SMALL_FILES_BYTES
+        self.usable >= self.newest + self.next_checkpoint_bytes() + needed_log + CHECKPOINT_OVERHEAD_BYTES
     }
 
     /// What the log can still take beside the next checkpoint, if no space is freed.
@@ -161,10 +161,10 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_that_would_take_the_last_block_neither_begins_nor_is_waited_for() {
+    fn a_checkpoint_that_lacks_a_block_for_the_checksums_neither_begins_nor_is_waited_for() {
         let files =
             Budget { data: 710, data_min: 683, log: 160 << 10, freeable: 144 << 10, ..Budget::default() };
-        for (free, fits) in [(4 << 10, false), (20 << 10, true)] {
+        for (free, fits) in [(4 << 10, false), (12 << 10, true)] {
             let budget = Budget { usable: files.log + free, ..files };
             assert_eq!((budget.may_fit_checkpoint(), budget.quota().is_hard_limit), (fits, fits));
         }
