@@ -11,6 +11,9 @@ const MIB: u64 = 1 << 20;
 const VALUE_BYTES: usize = 32 << 10;
 const FULL: Refusal = Refusal::Blocked(Obstacle::DiskFull);
 
+/// What a checkpoint needs beyond its size.
+const TWO_BLOCKS: u64 = 8 << 10;
+
 fn used_bytes(world: &World) -> u64 {
     let files = ["log", "checkpoint"].into_iter().flat_map(|folder| world.files(1, folder));
     files.map(|file| world.disk(1).open(&file).unwrap().length().unwrap()).sum()
@@ -200,7 +203,7 @@ fn a_leader_stays_and_deletes_if_its_followers_or_all_nodes_lack_room() {
 
 #[test]
 fn a_checkpoint_that_cannot_fit_waits_for_deletes_or_a_larger_disk() {
-    for (deletes, free) in [(17, MIB / 2), (0, MIB + 1000)] {
+    for (deletes, free) in [(17, MIB / 2), (0, MIB + 1000 + TWO_BLOCKS)] {
         let mut world = World::formed(1, 1);
         (0..32).for_each(|key| _ = put(&mut world, key).receipt());
         idle(&mut world, &[1], MIB / 2);
@@ -216,7 +219,7 @@ fn a_checkpoint_begins_if_it_fits_only_because_its_keys_have_no_ttl() {
     let mut world = World::formed(1, 1);
     (0..32).for_each(|key| _ = put(&mut world, key).receipt());
     let with_ttls = checkpoint::expected_bytes(world.machine(1).node.store());
-    idle(&mut world, &[1], with_ttls - 1);
+    idle(&mut world, &[1], with_ttls - 1 + TWO_BLOCKS);
     assert_eq!(world.machine(1).checkpoints.len(), 1);
 }
 
