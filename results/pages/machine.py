@@ -30,7 +30,7 @@ def syncs(quorums: Report) -> str:
         raise ReportError(f"the report '{quorums.name}' lacks the nodes' sync times at n = 2 on one machine")
     return rounded(
         f"A sync took {quorums.data['environment']['fsync']['p50_us']:,} µs on the idle machine, "
-        f"and {median(syncs_us):,.0f} µs under the load of the first table."
+        f"and {median(syncs_us):,.0f} µs under the load of [Quorums](#quorums)."
     )
 
 

@@ -13,24 +13,30 @@ def figures(reports: Mapping[str, Report]) -> dict[str, str]:
     """The figures that the prose must have, in its order."""
     near, far = (quorums.topology(reports["quorums"], place) for place in ("one machine", "three regions"))
     redis = reports["redis"]
-    writes = stores.ratios(redis, "writes/s")
+    writes, reads = (stores.ratios(redis, figure) for figure in ("writes/s", "reads/s"))
+    volumes = reports["volumes"].rows()
     return {
+        "Quorate's writes/s on volumes": volumes["quorate"]["writes/s"],
+        "Redis's writes/s on volumes": volumes["redis"]["writes/s"],
+        "etcd's writes/s on volumes": volumes["etcd"]["writes/s"],
+        "the lowest ratio of writes/s to Redis": min(writes, key=number),
+        "the highest ratio of writes/s to Redis": max(writes, key=number),
+        "the lowest ratio of reads/s to Redis": min(reads, key=number),
+        "the highest ratio of reads/s to Redis": max(reads, key=number),
+        "the highest ratio of disk bytes": max(stores.ratios(redis, "disk/write"), key=number),
         "what n = 2 adds on one machine": near["n = 2"]["adds"],
         "what n = 2 adds across regions": far["n = 2"]["adds"],
         "the median write at n = 3 across regions": far["n = 3"]["median write"],
         "the median lag at n = 2 across regions": far["n = 2"]["median lag"],
         "the downtime after a crash": faults.downtime(reports["leader-kill"]),
         "the downtime after a hang": faults.downtime(reports["leader-pause"]),
-        "the lowest ratio of writes/s to Redis": min(writes, key=number),
-        "the highest ratio of writes/s to Redis": max(writes, key=number),
-        "the ratio of reads/s at 64 × 1": redis.rows()["reads/s at 64 × 1"][stores.RATIO],
-        "the highest ratio of disk bytes": max(stores.ratios(redis, "disk/write"), key=number),
+        "the downtime after a crash with a lease": faults.downtime(reports["leader-kill-lease"]),
     }
 
 
 def claims(reports: Mapping[str, Report]) -> dict[str, bool]:
     """What the prose says without a figure, and whether the reports agree."""
-    one, two, three = (quorums.outages(reports)[quorum] for quorum in quorums.QUORUMS)
+    one, two, three = (quorums.outages(reports["quorums"])[quorum] for quorum in quorums.QUORUMS)
     disk = "lost writes: leader's disk"
     return {
         "n = 2 is recommended": "Use n = 2 of 3" in reports["quorums"].markdown,

@@ -1,9 +1,7 @@
 """What each n costs in each topology."""
 
-from collections.abc import Mapping
-
 from . import markdown
-from .report import Report, ReportError, Section, without_brackets
+from .report import Report, Section, without_brackets
 
 QUORUMS = ("n = 1", "n = 2", "n = 3")
 
@@ -13,12 +11,9 @@ def topology(report: Report, place: str) -> Section:
     return sections[next((title for title in sections if title.startswith(place)), place)]
 
 
-def outages(reports: Mapping[str, Report]) -> Section:
-    """The last table of `bench-harness quorums`, from the newest report that has it: what failures do at each n."""
-    with_table = [report for report in reports.values() if "\nFailures with" in report.summary]
-    if not with_table:
-        raise ReportError("no report has the table of failures at each n")
-    return max(with_table, key=lambda report: report.data["environment"]["time"]).table("^Failures with")[""]
+def outages(report: Report) -> Section:
+    """The last table of `bench-harness quorums`: what failures do at each n."""
+    return report.table("^Failures with")[""]
 
 
 def load(report: Report) -> str:

@@ -74,6 +74,12 @@ class Report:
         """What the harness prints without --verbose."""
         return self.markdown.partition("### ")[2].partition("\n#")[0]
 
+    @property
+    def steal(self) -> str:
+        """A sentence on the CPU steal, if the harness finds that it explains a p99."""
+        found = re.search(r"^The VM's host took (\S+ %)", self.summary, re.MULTILINE)
+        return f"CPU steal was up to {found[1]} in these runs, which raises the p99." if found else ""
+
     def find(self, pattern: str) -> re.Match[str]:
         if not (found := re.search(pattern, self.markdown, re.MULTILINE)):
             raise ReportError(f"the report '{self.name}' has nothing that matches '{pattern}'")

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from string import Template
 
-from . import faults, machine, markdown, quorums, stores
+from . import faults, leases, machine, markdown, quorums, stores
 from .report import Report, without_brackets
 
 
@@ -30,6 +30,9 @@ def page(reports: Mapping[str, Report]) -> str:
     models = ("median write in the slowest site", "visible everywhere", "stale reads", "lost writes", "conflicts")
     text = Template(Path(__file__).with_suffix(".template").read_text(encoding="utf-8")).substitute(
         {f"{report.name}_source": report.source for report in reports.values()},
+        **{f"{name}_steal": reports[name].steal for name in ("quorums", "redis", "tls")},
+        single_source=reports["volumes-single"].source,
+        leases=leases.table(reports),
         overload=faults.overload(reports["overload"]),
         machine=machine.description(reports["quorums"]),
         syncs=machine.syncs(reports["quorums"]),
@@ -45,7 +48,7 @@ def page(reports: Mapping[str, Report]) -> str:
         redis_limits=stores.generator_limits(reports["redis"]),
         cpu=stores.cpu_table(reports["redis"]),
         single_write_disk=stores.single_write_disk(reports["redis"]),
-        versus=stores.table(reports["versus"]),
+        versus=stores.table(reports),
         redis_guarantee=stores.redis_guarantee(reports["versus"]),
         tls=excerpt(reports["tls"], "connections", "writes/s", "median write", "adds", "p99"),
         models=excerpt(reports["models"], "model", *models),

@@ -11,8 +11,8 @@ ROOT = Path(__file__).resolve().parents[2]
 STORED = ROOT / "results/reference"
 README, RESULTS = ROOT / "README.md", ROOT / "docs/results.md"
 
-# docs/results.md takes nothing from these runs, so they may be of another commit than those that it describes.
-ONLY_FOR_README = ("readme", "failures")
+# docs/results.md takes nothing from this run, so it may be of another commit than those that the page describes.
+ONLY_FOR_README = ("readme",)
 
 
 def reports() -> dict[str, Report]:
@@ -29,7 +29,7 @@ def behind_results(reports: Mapping[str, Report]) -> dict[str, Report]:
 def pages(reports: Mapping[str, Report]) -> dict[Path, str]:
     """The text that each page should have."""
     return {
-        README: markdown.filled(README, headline=readme.headline(reports["versus"]), outages=readme.outages(reports)),
+        README: markdown.filled(README, headline=readme.headline(reports), outages=readme.outages(reports)),
         RESULTS: markdown.filled(RESULTS, results=results.page(behind_results(reports))),
     }
 

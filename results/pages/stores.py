@@ -1,6 +1,6 @@
-"""Quorate beside Redis at many loads, and beside all other stores at one."""
+"""Quorate beside Redis at many loads, and beside all other stores on two kinds of disk."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from statistics import median
 from typing import Any
 
@@ -17,6 +17,8 @@ STORES = {
 OWN = ("quorate", "proxy")
 RATIO, STANDING = "paired ratio", "Quorate is"
 MARGIN = 0.05
+# A host that steals more than this share of the CPU time can delay all calls beyond the 99th percentile.
+STEAL_SHARE_MAX = 0.01
 
 
 def is_loss(figure: str, ratio: float) -> bool:
@@ -45,37 +47,39 @@ def generator_limits(redis: Report) -> str:
     return " ".join([start, *sentences]) if sentences else ""
 
 
-def unpipelined_runs(redis: Report, store: str, clients: int, calls: str) -> list[Any]:
-    load = {"clients": clients, "in_flight": 1, "reads": float(calls == "reads")}
-    system = store if store == "quorate" else {"peer": store}
-    if not (runs := [run for run in redis.runs(system=system) if load.items() <= run["case"]["load"].items()]):
-        raise ReportError(f"the report '{redis.name}' lacks {calls} of {store} with {clients} clients")
+def runs_of(report: Report, store: str) -> Iterator[Any]:
+    # Reports call the proxy "face".
+    return report.runs(system=store if store == "quorate" else {"peer": "face" if store == "proxy" else store})
+
+
+def runs_at(redis: Report, store: str, calls: str, clients: int, in_flight: int) -> list[Any]:
+    load = {"clients": clients, "in_flight": in_flight, "reads": float(calls == "reads")}
+    if not (runs := [run for run in runs_of(redis, store) if load.items() <= run["case"]["load"].items()]):
+        raise ReportError(f"the report '{redis.name}' lacks {calls} of {store} at {clients} × {in_flight}")
     return runs
 
 
-def cpu_us(run: Any, calls: str) -> list[float]:
-    """The CPU time per call of the leader, of all followers, and of the load generator."""
+def cpu_us(run: Any) -> list[float]:
+    """The CPU time per read of the leader, of all followers, and of the load generator."""
     nodes = [[node["usage"] for node in run["nodes"] if node["leader"] == leads] for leads in (True, False)]
     return [
-        1e6 * sum(usage["cpu_user_s"] + usage["cpu_system_s"] for usage in usages) / run[calls]["acknowledged"]
+        1e6 * sum(usage["cpu_user_s"] + usage["cpu_system_s"] for usage in usages) / run["reads"]["acknowledged"]
         for usages in (*nodes, [run["harness"]])
     ]
 
 
 def cpu_table(redis: Report) -> str:
     rows = []
-    for calls, clients in (("reads", 64), ("writes", 1000)):
+    for clients, in_flight in ((64, 1), (16, 64)):
         for store in ("quorate", "redis"):
-            runs = [cpu_us(run, calls) for run in unpipelined_runs(redis, store, clients, calls)]
-            cells = [f"{median(times):.0f} µs" if any(times) else "none" for times in zip(*runs, strict=True)]
-            rows.append([f"{STORES[store]}, {calls} at {clients:,} × 1", *cells])
-    return markdown.table(["CPU time per call", "leader", "followers", "load generator"], rows)
+            runs = [cpu_us(run) for run in runs_at(redis, store, "reads", clients, in_flight)]
+            cells = [f"{median(times):.1f} µs" if any(times) else "none" for times in zip(*runs, strict=True)]
+            rows.append([f"{STORES[store]} at {clients} × {in_flight}", *cells])
+    return markdown.table(["CPU time per read", "leader", "followers", "load generator"], rows)
 
 
 def single_write_disk(redis: Report) -> str:
-    leaders = [
-        node for run in unpipelined_runs(redis, "quorate", 1, "writes") for node in run["nodes"] if node["leader"]
-    ]
+    leaders = [node for run in runs_at(redis, "quorate", "writes", 1, 1) for node in run["nodes"] if node["leader"]]
     return f"{median(node['disk_bytes_per_write'] for node in leaders) / 1024:.1f} KiB"
 
 
@@ -109,17 +113,36 @@ def with_version(versus: Report, store: str) -> str:
     return versus.find(rf"^- ({STORES[store]} \S+):")[1]
 
 
-def table(versus: Report) -> str:
+def steal(versus: Report, store: str) -> str:
+    """What follows a store's p99, if the CPU steal in its runs can explain it."""
+    share = median(run["machine"]["steal_share"] for run in runs_of(versus, store))
+    return f" ({100 * share:.1f} % steal)" if share > STEAL_SHARE_MAX else ""
+
+
+def cell(versus: Report, store: str, figure: str) -> str:
     """A figure of Quorate or its proxy is bold if it loses to any other store."""
-    figures, rows = ("writes/s", "median write", "p99"), versus.rows()
+    rows = versus.rows()
+    text = without_brackets(rows[store][figure])
+    others = (number(rows[other][figure]) for other in STORES if other not in OWN)
+    loses = store in OWN and any(is_loss(figure, number(text) / other) for other in others)
+    return markdown.bold_if(loses, text) + (steal(versus, store) if figure == "p99" else "")
 
-    def cell(store: str, figure: str) -> str:
-        text = without_brackets(rows[store][figure])
-        others = (number(rows[other][figure]) for other in STORES if other not in OWN)
-        return markdown.bold_if(store in OWN and any(is_loss(figure, number(text) / other) for other in others), text)
 
-    lines = [[with_version(versus, store), *(cell(store, figure) for figure in figures)] for store in STORES]
-    return markdown.table(["store", *figures], lines)
+def table(reports: Mapping[str, Report]) -> str:
+    columns = [
+        ("volumes: writes/s", "volumes", "writes/s"),
+        ("median", "volumes", "median write"),
+        ("p99", "volumes", "p99"),
+        ("median with one client", "volumes-single", "median write"),
+        ("fast disk: writes/s", "versus", "writes/s"),
+        ("median", "versus", "median write"),
+        ("p99", "versus", "p99"),
+    ]
+    rows = [
+        [with_version(reports["volumes"], store), *(cell(reports[name], store, figure) for _, name, figure in columns)]
+        for store in STORES
+    ]
+    return markdown.table(["store", *(head for head, _, _ in columns)], rows)
 
 
 def redis_guarantee(versus: Report) -> str:
