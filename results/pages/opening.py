@@ -16,9 +16,11 @@ def figures(reports: Mapping[str, Report]) -> dict[str, str]:
     writes, reads = (stores.ratios(redis, figure) for figure in ("writes/s", "reads/s"))
     volumes = reports["volumes"].rows()
     return {
+        "the number of clients on volumes": reports["volumes"].find(r"(\d+) clients")[1],
         "Quorate's writes/s on volumes": volumes["quorate"]["writes/s"],
         "Redis's writes/s on volumes": volumes["redis"]["writes/s"],
         "etcd's writes/s on volumes": volumes["etcd"]["writes/s"],
+        "PostgreSQL's writes/s on volumes": volumes["postgres"]["writes/s"],
         "the lowest ratio of writes/s to Redis": min(writes, key=number),
         "the highest ratio of writes/s to Redis": max(writes, key=number),
         "the lowest ratio of reads/s to Redis": min(reads, key=number),

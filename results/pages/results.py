@@ -49,6 +49,8 @@ def page(reports: Mapping[str, Report]) -> str:
         cpu=stores.cpu_table(reports["redis"]),
         single_write_disk=stores.single_write_disk(reports["redis"]),
         versus=stores.table(reports),
+        versus_legend=stores.legend(reports),
+        versus_tails=stores.tails(reports),
         redis_guarantee=stores.redis_guarantee(reports["versus"]),
         tls=excerpt(reports["tls"], "connections", "writes/s", "median write", "adds", "p99"),
         models=excerpt(reports["models"], "model", *models),

@@ -42,9 +42,9 @@ def ratios(redis: Report, figure: str) -> list[str]:
 
 def generator_limits(redis: Report) -> str:
     limits = [line.partition(", so ")[2].split(" may do more ") for line in redis.remarks("The load generator needed")]
-    sentences = [f"For {store}, these are {rates}" for store, rates in limits]
-    start = "Rates at which the load generator needed a whole core are lower bounds."
-    return " ".join([start, *sentences]) if sentences else ""
+    lines = [f"- {store}: {rates.removesuffix('.')}" for store, rates in limits]
+    start = "The load generator has one thread, which needed a whole core for these rates. So they are lower bounds:\n"
+    return "\n".join([start, *lines]) if lines else ""
 
 
 def runs_of(report: Report, store: str) -> Iterator[Any]:
@@ -143,6 +143,31 @@ def table(reports: Mapping[str, Report]) -> str:
         for store in STORES
     ]
     return markdown.table(["store", *(head for head, _, _ in columns)], rows)
+
+
+def legend(reports: Mapping[str, Report]) -> str:
+    """Explains the marks that the table has."""
+    text = table(reports)
+    bold = f"A figure of Quorate or its proxy is bold if it is over {100 * MARGIN:.0f} % worse than another store's."
+    if "steal" in text:
+        stolen = "*Steal* is CPU time that the host of the virtual machine took away, which can explain that p99."
+    else:
+        stolen = f"CPU steal was below {100 * STEAL_SHARE_MAX:.0f} %, too little to explain a p99."
+    return f"{bold} {stolen}" if "**" in text else stolen
+
+
+def tails(reports: Mapping[str, Report]) -> str:
+    """The tail latencies on volumes that the table lacks, where another store beats Quorate."""
+    sentences = []
+    for name, clients, tail in (("volumes-single", "one client", "p99"), ("volumes", "32 clients", "p99.9")):
+        # A report leaves out a percentile for which a store had too few calls.
+        times = {store: reports[name].figures(store).get(f"write {tail}") for store in STORES if store != "proxy"}
+        known = {store: time for store, time in times.items() if time}
+        _, best = min((number(time), store) for store, time in known.items())
+        if is_loss(tail, number(known["quorate"]) / number(known[best])):
+            own, other = (markdown.rounded(known[store]) for store in ("quorate", best))
+            sentences.append(f"With {clients}, its {tail} is {own}, and {STORES[best]}'s is {other}.")
+    return " ".join(["Quorate does not have the shortest tail on the volumes.", *sentences]) if sentences else ""
 
 
 def redis_guarantee(versus: Report) -> str:
