@@ -27,7 +27,7 @@ spec:
       containers:
         - &quorate
           name: rebalance
-          image: quorate:0.1.7
+          image: quorate:0.1.8
           command: [/usr/bin/quorate, shards]
           args: [rebalance]
           env:

@@ -16,7 +16,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: exchange
-          image: quorate:0.1.7
+          image: quorate:0.1.8
           command: [/usr/bin/quorate, regions, replicate, --servers=quorate:7401]
           # For TLS and users, remove the # from the lines below, and first run this for each region, with a directory
           # that has its access token and authority.pem. Here, eu is this region.

@@ -109,7 +109,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: quorate
-          image: quorate:0.1.7
+          image: quorate:0.1.8
           args:
             - --id-from-hostname # quorate-0 is node 1
             - --quorum=2
