@@ -35,6 +35,10 @@ pub const MAGIC: [u8; 4] = *b"QRM\x01";
 /// up, it answers no reads from its own data. Release 0.1.0 ignores this value.
 pub const HAS_USERS: &[u8] = b"users";
 
+/// A replica without users sends this as [`Hello::authentication`] if it neither demands TLS nor trusts its network.
+/// It would stop if the cluster got users, so a leader refuses the first one.
+pub const UNPROTECTED: &[u8] = b"unprotected";
+
 #[derive(Serialize, Deserialize)]
 struct Prelude {
     magic: [u8; 4],
@@ -46,8 +50,8 @@ struct Prelude {
 pub struct Hello<'a> {
     /// The cluster's name. A client may leave it empty to accept any cluster.
     pub cluster: &'a str,
-    /// The access [token](crate::user) of a client; empty if it has none. A replica sends [`HAS_USERS`] if
-    /// its data or its log have users, and otherwise nothing.
+    /// The access [token](crate::user) of a client; empty if it has none. A replica sends [`HAS_USERS`],
+    /// [`UNPROTECTED`] or nothing.
     #[serde(with = "serde_bytes")]
     pub authentication: &'a [u8],
     /// The purpose of the connection.

@@ -125,6 +125,11 @@ impl Refusal {
         self.reason() == Reason::Moved
     }
 
+    /// Whether this is the refusal [`stranger`].
+    pub fn is_stranger(&self) -> bool {
+        matches!(self, Self::BadRequest(why) if why.starts_with(STRANGER))
+    }
+
     /// Whether this is the refusal [`across_slots`].
     pub fn is_across_slots(&self) -> bool {
         self.reason() == Reason::AcrossSlots
@@ -163,6 +168,17 @@ pub fn no_credentials() -> Refusal {
     let why = "this cluster takes only clients with a token or the certificate of a client: an administrator can \
                make a token with 'quorate users add NAME'";
     Refusal::BadRequest(why.into())
+}
+
+/// How the refusal [`stranger`] begins.
+const STRANGER: &str = "this cluster takes only clients on 127.0.0.1 or with a certificate of its CA";
+
+/// The refusal of a client on another machine that has shown no certificate, by a cluster without users.
+pub fn stranger() -> Refusal {
+    Refusal::BadRequest(format!(
+        "{STRANGER}, as it has no users: make one with 'quorate-server certificates issue ca --client NAME --out DIR' \
+         and use --tls DIR, or start the nodes with --trust-network"
+    ))
 }
 
 /// The refusal of a client whose certificate names no user.

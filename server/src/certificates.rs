@@ -123,15 +123,16 @@ impl Authority {
         Ok(Self { key: KeyPair::from_pem(&key)?, domain, certificates })
     }
 
-    /// Stores the authority in a directory, which is created if necessary.
+    /// Stores the authority in a directory, which is created if necessary. With `own`, the directory also serves a
+    /// client that shows this certificate.
     ///
     /// # Errors
     ///
     /// [`CertificatesError::Exists`], [`CertificatesError::Io`].
-    pub fn save(&self, directory: &Path) -> Result<(), CertificatesError> {
+    pub fn save(&self, directory: &Path, own: Option<&OwnFiles>) -> Result<(), CertificatesError> {
         let key = self.key.serialize_pem();
-        let files =
-            [(AUTHORITY_KEY, key.as_bytes(), SECRET), (AUTHORITY, self.certificates.as_slice(), PUBLIC)];
+        let mut files = vec![(AUTHORITY_KEY, key.as_bytes(), SECRET)];
+        files.extend(named_files(&self.certificates, own));
         write_new(directory, &files)
     }
 
@@ -183,11 +184,14 @@ impl Authority {
 ///
 /// [`CertificatesError::Exists`], [`CertificatesError::Io`].
 pub fn save(files: &Files, directory: &Path) -> Result<(), CertificatesError> {
-    let own = files.own.iter();
-    let own = own.flat_map(|own| [(KEY, &own.key, SECRET), (CERTIFICATE, &own.certificate, PUBLIC)]);
-    let all = own.chain([(AUTHORITY, &files.authority, PUBLIC)]);
-    let all: Vec<_> = all.map(|(name, bytes, mode)| (name, bytes.as_slice(), mode)).collect();
-    write_new(directory, &all)
+    write_new(directory, &named_files(&files.authority, files.own.as_ref()))
+}
+
+/// The name, contents and permissions of each file that `--tls` reads.
+fn named_files<'a>(authority: &'a [u8], own: Option<&'a OwnFiles>) -> Vec<(&'static str, &'a [u8], u32)> {
+    let own = own.into_iter();
+    let own = own.flat_map(|own| [(KEY, &*own.key, SECRET), (CERTIFICATE, &*own.certificate, PUBLIC)]);
+    own.chain([(AUTHORITY, authority, PUBLIC)]).collect()
 }
 
 /// The fields of an authority's certificate, except its validity. They depend only on the cluster's name and

@@ -11,7 +11,7 @@
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let members = ["1=10.0.0.1:7501", "2=10.0.0.2:7501", "3=10.0.0.3:7501"];
-//! let node = Node::builder(1, "data").members(members).start()?;
+//! let node = Node::builder(1, "data").members(members).trust_network().start()?;
 //! node.ready(std::time::Duration::from_secs(60)).wait()?;
 //! Client::connect([node.address()])?.set("greeting", "hello").wait()?;
 //! # Ok(())

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use quorate_protocol::user::ANONYMOUS;
 use quorate_tls::{Identity, Owner, Tls, is_client_name};
 
 use crate::certificates::{self, AUTHORITY_KEY, Authority, CertificatesError, Validity};
@@ -20,7 +21,8 @@ enum Action {
     /// Make the certificate authority (CA) of a cluster, which all its nodes and clients trust
     ///
     /// The directory gets authority.pem, and authority-key.pem, with which 'issue' makes certificates. Keep
-    /// this key secret, and away from the nodes.
+    /// this key secret, and away from the nodes. The directory also gets a client's certificate.pem and key.pem,
+    /// with which 'quorate --tls DIR' is let in until the cluster has users.
     #[command(after_help = "\
 A cluster of three nodes, and a client called ann:
 
@@ -94,8 +96,11 @@ pub(super) fn run(certificates: &Certificates) -> Result<String, OfflineError> {
 }
 
 fn make_authority(init: &Init) -> Result<String, CertificatesError> {
-    let authority = Authority::new(&init.cluster, Validity::days(init.days))?;
-    authority.save(&init.dir)?;
+    let validity = Validity::days(init.days);
+    let authority = Authority::new(&init.cluster, validity)?;
+    // This certificate names no user, so it gives nothing once the cluster has users.
+    let operator = authority.issue(&Identity::Client(ANONYMOUS.into()), validity)?;
+    authority.save(&init.dir, operator.own.as_ref())?;
     Ok(format!(
         "{} has the CA of the cluster \"{}\", valid for {} days. Certificates call the cluster \
          \"{}\".\n\

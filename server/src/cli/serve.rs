@@ -41,7 +41,7 @@ fn run(mut plan: Plan, log: &LogOutput) -> Result<(), Failure> {
         .map_err(|error| (format!("cannot wait for signals: {error}"), EXIT_FAILURE))?;
     let disk = plan.server.disk.clone();
     let (mut settings, addresses) = plan.into_parts();
-    let listeners = startup::listen(&mut settings.server, &addresses);
+    let listeners = startup::listen(&mut settings, &addresses);
     listeners.and_then(|listeners| server::run(settings, listeners, shutdown)).map_err(|error| {
         if let Some(advice) = advice_on_unused_directory(&error, &*disk) {
             return (format!("{error}. {advice}"), EXIT_WRONG_SETTING);
@@ -85,7 +85,7 @@ fn exit_code(error: &ServerError) -> u8 {
         {
             EXIT_WRONG_SETTING
         }
-        ServerError::Advertise(_) => EXIT_WRONG_SETTING,
+        ServerError::Advertise(_) | ServerError::Open(_) | ServerError::UsersWithoutTls => EXIT_WRONG_SETTING,
         _ => EXIT_FAILURE,
     }
 }

@@ -65,6 +65,12 @@ impl Builder {
         self.flag("tls", directory.as_ref().as_os_str())
     }
 
+    /// Lets every program that reaches this node do everything, or pose as another node. Without this or
+    /// [`tls`](Self::tls), the node listens only on loopback.
+    pub fn trust_network(self) -> Self {
+        self.setting("trust-network", true)
+    }
+
     /// Joins a running cluster, through the `HOST:PORT` at which clients reach any of its nodes. Give
     /// [`members`](Self::members) only this node. It becomes a member after `quorate members add`.
     pub fn join(self, address: impl Display) -> Self {
@@ -111,7 +117,7 @@ impl Builder {
         plan.check_ports().map_err(Error::of_setting)?;
         let (mut settings, addresses) = plan.into_parts();
         let listeners =
-            startup::listen(&mut settings.server, &addresses).map_err(|error| Error::of_server(&error))?;
+            startup::listen(&mut settings, &addresses).map_err(|error| Error::of_server(&error))?;
         let address = settings.server.node.advertise.clone();
         let http_address = listeners.http_address().ok().flatten();
         let background = Background::start(settings, listeners, Box::pin(future::pending()))

@@ -60,7 +60,9 @@ impl Error {
     pub(super) fn of_server(error: &ServerError) -> Self {
         let kind = match error {
             ServerError::Listen { .. } => ErrorKind::Listen,
-            ServerError::Advertise(_) => ErrorKind::WrongSetting,
+            ServerError::Advertise(_) | ServerError::Open(_) | ServerError::UsersWithoutTls => {
+                ErrorKind::WrongSetting
+            }
             ServerError::Recovery(error) => kind_of_directory(error.kind()),
             ServerError::Node(NodeError::Rule(_)) | ServerError::Reactor(_) | ServerError::Random(_) => {
                 ErrorKind::Other

@@ -8,7 +8,7 @@
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let members = ["1=10.0.0.1:7501", "2=10.0.0.2:7501", "3=10.0.0.3:7501"];
-//! let node = Node::builder(1, "data").members(members).start()?;
+//! let node = Node::builder(1, "data").members(members).trust_network().start()?;
 //! node.ready(Duration::from_secs(60)).wait()?;
 //! let client = Client::connect([node.address()])?;
 //! client.set("greeting", "hello").wait()?;

@@ -19,7 +19,7 @@ use super::effects::ClientLink;
 use crate::net::guard::{Permit, Port};
 use crate::net::stream::{Receiver, Stream, StreamError};
 use crate::net::{OUTPUT_BYTES_SOFT, UNAUTHENTICATED_IN_FLIGHT_MAX, tls};
-use crate::node::{ClientId, Credentials, Event, Operation, Request};
+use crate::node::{Caller, ClientId, Credentials, Event, Operation, Request};
 use crate::replica::Time;
 
 /// After taking this many requests from one read, a connection's task yields, so that an iteration can run. A
@@ -45,12 +45,12 @@ pub(crate) async fn serve(event_loop: &Rc<EventLoop>, stream: Rc<Stream>) -> Str
     let mut receiver = Receiver::new(event_loop.buffer.clone());
 
     let mut refusal = None;
-    let mut credentials = None;
-    while credentials.is_none() {
+    let mut welcomed = None;
+    let caller = loop {
         let take = |_, body: &[u8]| {
             match answer_hello(event_loop, &stream, &permit, body) {
-                Ok((reply, presented)) => {
-                    credentials = Some(presented);
+                Ok((reply, caller)) => {
+                    welcomed = Some(caller);
                     stream.push(|out| frame::encode(&reply, out));
                 }
                 Err(reason) => refusal = Some(reason),
@@ -65,11 +65,14 @@ pub(crate) async fn serve(event_loop: &Rc<EventLoop>, stream: Rc<Stream>) -> Str
             (Ok(()), Some(reason)) => return refuse(event_loop, &stream, reason),
             (Ok(()), None) => {}
         }
-    }
+        if let Some(caller) = welcomed.take() {
+            break caller;
+        }
+    };
     stream.flush(event_loop.now());
 
     let link = Rc::new(ClientLink::new(stream.clone()));
-    event_loop.add_client(permit.id(), link.clone(), credentials.unwrap_or_default());
+    event_loop.add_client(permit.id(), link.clone(), &caller);
     let error = future::or(
         receive_requests(event_loop, &permit, &link, receiver),
         stream.keep_writing(|| event_loop.now()),
@@ -87,7 +90,7 @@ fn answer_hello(
     stream: &Stream,
     permit: &Permit,
     body: &[u8],
-) -> Result<(Reply, Credentials), HelloRefusal> {
+) -> Result<(Reply, Caller), HelloRefusal> {
     // A replica may have connected to the port for clients by mistake. Its role is checked before its
     // protocol version, because replicas use a newer version, and an error about that would mislead.
     if ReplicaHello::parse(body).is_ok_and(|sender| sender.hello.role != Role::Client) {
@@ -97,14 +100,15 @@ fn answer_hello(
     let hello = Hello::parse(body)?;
     let welcome = event_loop.welcome_client(hello.cluster)?;
     let credentials = Credentials::new(hello.authentication).or_certificate(stream.client_name());
+    let caller = Caller { remote: stream.remote, has_certificate: stream.has_certificate(), credentials };
     let node = event_loop.node.borrow();
-    if !node.is_unauthenticated(event_loop.now(), &credentials) {
-        if !event_loop.guard.has_room(node.is_administrator(&credentials)) {
+    if !node.is_unauthenticated(event_loop.now(), &caller) {
+        if !event_loop.guard.has_room(node.is_administrator(&caller.credentials)) {
             return Err(HelloRefusal::TooManyConnections);
         }
         permit.mark_authenticated();
     }
-    Ok((Reply::Welcome(welcome), credentials))
+    Ok((Reply::Welcome(welcome), caller))
 }
 
 /// Ends a connection whose hello could not be read, and tells the other side the reason if possible.

@@ -25,7 +25,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future;
-use quorate_protocol::handshake::{HAS_USERS, Hello, HelloRefusal, ReplicaHello, Reply, Role};
+use quorate_protocol::handshake::{Hello, HelloRefusal, ReplicaHello, Reply, Role};
 use quorate_protocol::{Incarnation, NodeId, REPLICA_VERSION, VERSION, limits, parse};
 use quorate_tls::TlsError;
 
@@ -336,7 +336,7 @@ async fn open_link_in_version(
     let stream = Stream::new(&event_loop.reactor, socket)?.secured(session.map(Into::into));
     let stream = Rc::new(stream);
     let cluster = event_loop.cluster();
-    let authentication: &[u8] = if event_loop.node.borrow().has_users() { HAS_USERS } else { &[] };
+    let authentication = event_loop.node.borrow().announcement();
     let hello = Hello { cluster: &cluster, authentication, role: Role::Replica(event_loop.introduction()) };
     let address = event_loop.own_address();
     stream.push(|out| ReplicaHello::new(version, hello, &address, node).encode(out));

@@ -69,7 +69,7 @@ use crate::net::guard::Guard;
 use crate::net::reactor::Reactor;
 use crate::net::stream::{SharedBuffers, Stream};
 use crate::net::tls::TlsSettings;
-use crate::node::{Calls, ClientId, Credentials, Event, Node, NodeError};
+use crate::node::{Caller, Calls, ClientId, Event, Node, NodeError};
 use crate::replica::Time;
 
 use certificate_warnings::CertificateWarnings;
@@ -369,11 +369,11 @@ impl EventLoop {
         result
     }
 
-    pub(crate) fn add_client(&self, client: ClientId, link: Rc<ClientLink>, credentials: Credentials) {
+    pub(crate) fn add_client(&self, client: ClientId, link: Rc<ClientLink>, caller: &Caller) {
         if let Some((name, expiry)) = &link.certificate {
             self.certificate_warnings.borrow_mut().check(name, *expiry, self.now());
         }
-        self.node.borrow_mut().client_connected(client, link.stream.remote, credentials);
+        self.node.borrow_mut().client_connected(client, caller);
         self.effects.borrow_mut().clients.insert(client, link);
     }
 

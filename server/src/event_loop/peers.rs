@@ -9,7 +9,7 @@
 use std::rc::Rc;
 
 use futures_lite::future;
-use quorate_protocol::handshake::{HAS_USERS, HelloError, HelloRefusal, ReplicaHello, Reply, Role};
+use quorate_protocol::handshake::{HelloError, HelloRefusal, ReplicaHello, Reply, Role};
 use quorate_protocol::{Member, REPLICA_VERSION, frame, limits};
 
 use super::EventLoop;
@@ -196,9 +196,7 @@ fn check_replica_hello(
     event_loop.check_version(identity.node, version)?;
     event_loop.inbox.wake();
     event_loop.node.borrow_mut().meet_caller(&identity, &mut *event_loop.effects.borrow_mut())?;
-    if hello.authentication == HAS_USERS {
-        event_loop.node.borrow_mut().note_users();
-    }
+    event_loop.node.borrow_mut().note_announcement(identity.node, hello.authentication);
     event_loop.note_address(identity.node, address);
     Ok((version, Some(Member { node: identity.node, incarnation: identity.incarnation })))
 }

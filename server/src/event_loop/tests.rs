@@ -277,7 +277,8 @@ fn the_more_clients_there_are_the_smaller_is_the_empty_buffer_that_each_keeps() 
         let (mut client, stream) = connected(&event_loop, []);
         stream.push(|out| out.reserve(100 << 10));
         let link = Rc::new(ClientLink::new(stream.clone()));
-        (7..7 + clients).for_each(|id| event_loop.add_client(id, link.clone(), Credentials::default()));
+        (7..7 + clients)
+            .for_each(|id| event_loop.add_client(id, link.clone(), &Caller::local(Default::default())));
         answered(&event_loop, &mut client, &[]);
         assert_eq!(stream.capacity() > 0, keeps);
     }
@@ -324,7 +325,7 @@ fn only_large_answers_wait_and_only_while_unsent_ones_take_what_the_store_leaves
     iterate_until(&event_loop, |_| event_loop.node.borrow().store().keys() == 3);
     let (mut client, stream) = connected(&event_loop, []);
     client.set_read_timeout(Some(TIMEOUT)).unwrap();
-    event_loop.add_client(7, Rc::new(ClientLink::new(stream)), Credentials::default());
+    event_loop.add_client(7, Rc::new(ClientLink::new(stream)), &Caller::local(Default::default()));
     let slow_reader = || {
         let (client, stream) = connected(&event_loop, []);
         stream.push(|out| *out = vec![0; 100 << 20]);

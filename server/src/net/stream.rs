@@ -161,6 +161,11 @@ impl Stream {
         self.tls.as_ref()?.borrow().client_name()
     }
 
+    /// Whether the other side has shown the valid certificate of a client or a node of this cluster.
+    pub(crate) fn has_certificate(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.borrow().has_certificate())
+    }
+
     /// When the certificate of the other side expires, in seconds since 1970; `None` if it has shown none.
     pub(crate) fn peer_expiry(&self) -> Option<u64> {
         self.tls.as_ref()?.borrow().peer_expiry()

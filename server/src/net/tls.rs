@@ -245,6 +245,11 @@ impl Channel {
         }
     }
 
+    /// Whether the other side has shown the valid certificate of a client or a node of this cluster.
+    pub(super) fn has_certificate(&self) -> bool {
+        self.session.as_ref().is_some_and(|session| session.peer().is_some())
+    }
+
     /// When the certificate of the other side expires, in seconds since 1970; `None` if it has shown none.
     pub(super) fn peer_expiry(&self) -> Option<u64> {
         self.session.as_ref()?.peer_expiry()

@@ -1,14 +1,13 @@
 //! What the event loop asks and tells a node about connections, of other replicas and of clients.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity, Welcome};
 use quorate_protocol::{CONFIGURATION_VERSION, Member, NodeId, NodeSet, VERSION};
 
-use super::{ClientId, Credentials, Effects, LinkState, Node, Phase};
+use super::{Caller, ClientId, Credentials, Effects, LinkState, Node, Phase};
 use crate::mutant::{Mutant, is_on};
-use crate::replica::Time;
+use crate::replica::{Replica, Time};
 
 /// Other replicas.
 impl Node {
@@ -147,19 +146,14 @@ impl Node {
 
 /// Clients.
 impl Node {
-    /// Registers a client that has connected, with what it has shown in its hello.
-    pub(crate) fn client_connected(
-        &mut self,
-        client: ClientId,
-        remote: SocketAddr,
-        credentials: Credentials,
-    ) {
-        self.base.access.client_connected(client, remote, credentials);
+    /// Registers a client that has connected.
+    pub(crate) fn client_connected(&mut self, client: ClientId, caller: &Caller) {
+        self.base.access.client_connected(client, caller);
     }
 
-    /// Whether the cluster has users, and a client with these credentials belongs to none that this node knows.
-    pub(crate) fn is_unauthenticated(&self, now: Time, credentials: &Credentials) -> bool {
-        self.awaits_users(now) || self.base.access.is_unauthenticated(credentials)
+    /// Whether this node would refuse all requests of a client, because it knows no user for it.
+    pub(crate) fn is_unauthenticated(&self, now: Time, caller: &Caller) -> bool {
+        self.awaits_users(now) || self.base.access.is_unauthenticated(caller)
     }
 
     /// Each connected client, and whether it is [unauthenticated](Self::is_unauthenticated).
@@ -181,13 +175,18 @@ impl Node {
         self.base.access.is_administrator(credentials)
     }
 
-    /// Whether there are users in this node's data, or changes of users in its log.
-    pub(crate) fn has_users(&self) -> bool {
-        self.base.access.has_users()
+    /// What this node tells another one about users when it connects.
+    pub(crate) fn announcement(&self) -> &'static [u8] {
+        self.base.access.announcement()
     }
 
-    /// Records that another node has said that the cluster has users.
-    pub(crate) fn note_users(&mut self) {
-        self.base.access.exist_elsewhere = true;
+    /// Records the [announcement](Self::announcement) of another node.
+    pub(crate) fn note_announcement(&mut self, node: NodeId, announcement: &[u8]) {
+        self.base.access.note_announcement(node, announcement);
+    }
+
+    /// Whether this node must stop, because any program could get past the users by posing as another member.
+    pub(crate) fn exposes_users(&self) -> bool {
+        self.base.access.exposes_users(self.replica().map_or(self.base.settings.nodes, Replica::nodes))
     }
 }

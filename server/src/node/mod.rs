@@ -62,7 +62,7 @@ use members::Members;
 use running::Running;
 use storage::Storage;
 
-pub(crate) use access::Credentials;
+pub(crate) use access::{Caller, Credentials, Protection};
 /// The earlier name of [`Effects`], for programs that still use it.
 pub use effects::Effects as Outside;
 pub use effects::{ClientId, Effects};
@@ -128,6 +128,12 @@ impl Node {
     /// Makes the node serve no key until its cluster is a shard.
     pub(crate) fn waiting_if(mut self, waits: bool) -> Self {
         self.base.waits_to_join |= waits;
+        self
+    }
+
+    /// Says what keeps other programs from posing as nodes.
+    pub(crate) fn protected_by(mut self, protection: Protection) -> Self {
+        self.base.access.protection = protection;
         self
     }
 

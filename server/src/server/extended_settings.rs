@@ -2,8 +2,9 @@
 
 use quorate_protocol::shard::ShardId;
 
-use super::ServerSettings;
+use super::{Listeners, ServerError, ServerSettings};
 use crate::net::UNFINISHED_BYTES_MAX;
+use crate::node::Protection;
 
 /// All settings of a replica. Later releases add fields here, so a struct literal cannot create this type: convert
 /// [`ServerSettings`] into it, change its fields, and pass it to [`run`](super::run).
@@ -21,11 +22,32 @@ pub struct ExtendedSettings {
     /// Whether the replica serves no key until its cluster was added, even as shard 1, because its empty cluster is to
     /// replace a lost shard.
     pub is_stand_in: bool,
+    /// Whether every program that reaches the replica may use it. Otherwise it listens beyond loopback only if it
+    /// demands TLS, and without users it serves only loopback and clients with a certificate.
+    pub trusts_network: bool,
+}
+
+impl ExtendedSettings {
+    pub(super) fn protection(&self) -> Protection {
+        Protection::of(self.server.tls.as_ref(), self.trusts_network)
+    }
+
+    /// Fails if the replica would be open to other machines at these sockets.
+    pub(crate) fn check_network(&self, listeners: &Listeners) -> Result<(), ServerError> {
+        let unknown = |error| ServerError::Listen { address: "the node's ports".into(), error };
+        self.protection().check(&listeners.addresses().map_err(unknown)?)
+    }
 }
 
 impl From<ServerSettings> for ExtendedSettings {
     /// Gives every further setting its default.
     fn from(server: ServerSettings) -> Self {
-        Self { server, unfinished_bytes_max: UNFINISHED_BYTES_MAX, shard: 1, is_stand_in: false }
+        Self {
+            server,
+            unfinished_bytes_max: UNFINISHED_BYTES_MAX,
+            shard: 1,
+            is_stand_in: false,
+            trusts_network: false,
+        }
     }
 }

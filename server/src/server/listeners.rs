@@ -137,6 +137,12 @@ impl Listeners {
         local_addresses(self.peers.iter().chain(&self.more_for_peers))
     }
 
+    /// All addresses for clients and replicas.
+    pub(crate) fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
+        let clients = iter::once(&self.clients).chain(&self.more_for_clients);
+        local_addresses(clients.chain(&self.peers).chain(&self.more_for_peers))
+    }
+
     /// All sockets for clients, and all sockets for replicas.
     pub(crate) fn into_sockets(self) -> (Vec<TcpListener>, Vec<TcpListener>) {
         let clients = iter::once(self.clients).chain(self.more_for_clients);

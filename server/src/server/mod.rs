@@ -4,6 +4,7 @@
 //! - `joining`: a new replica takes its settings from the cluster that it joins.
 //! - `members`: who the members are when a replica starts.
 //! - `listeners`: the sockets for clients and for the other replicas.
+//! - `network`: where a replica may listen.
 //! - `probe`: a small client, for the questions that the server has to other nodes.
 //! - `shards`: makes clusters on this machine the shards of one.
 
@@ -11,6 +12,7 @@ mod extended_settings;
 mod joining;
 mod listeners;
 mod members;
+mod network;
 pub(crate) mod probe;
 pub(crate) mod shards;
 
@@ -44,7 +46,7 @@ use crate::net::address::joined;
 use crate::net::reactor::Reactor;
 use crate::net::stream::{Stream, StreamError};
 use crate::net::tls;
-use crate::node::{self, Event, Node, NodeError, NodeSettings, Opened, RecoveryError};
+use crate::node::{self, Event, Node, NodeError, NodeSettings, Opened, Protection, RecoveryError};
 use crate::thread_group::{self, ThreadGroup};
 
 pub use crate::net::address::Resolver;
@@ -213,6 +215,15 @@ pub enum ServerError {
         "clients cannot connect to {0}: add --advertise with the HOST:PORT at which they reach this node"
     )]
     Advertise(SocketAddr),
+    /// The replica would listen beyond loopback, but neither demands TLS nor trusts its network.
+    #[error("this node would be open to other machines, as it takes connections without TLS at {0}:\n{advice}", advice = network::ADVICE)]
+    Open(SocketAddr),
+    /// The replica is one of several in a cluster with users, but neither demands TLS nor trusts its network.
+    #[error(
+        "the cluster has users, but without TLS any program could pose as a node and read all keys:\n{}",
+        network::ADVICE
+    )]
+    UsersWithoutTls,
     /// The data directory cannot be used.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
@@ -249,6 +260,7 @@ pub fn run(
     shutdown: impl Future<Output = ()> + 'static,
 ) -> Result<(), ServerError> {
     let mut settings = settings.into();
+    settings.check_network(&listeners)?;
     // Clients that are given the leader's address need no advertised one.
     if let Err(error) = settings.server.complete_advertise(&listeners) {
         tracing::warn!("{error}");
@@ -313,18 +325,21 @@ impl Spawner {
 enum EndReason {
     Stopped,
     Killed,
+    UsersWithoutTls,
     Failed(NodeError),
 }
 
 async fn serve(
     spawner: Spawner,
     reactor: Rc<Reactor>,
-    ExtendedSettings { server: settings, unfinished_bytes_max, shard, is_stand_in }: ExtendedSettings,
+    extended: ExtendedSettings,
     mut listeners: Listeners,
     stop_request: Rc<StopRequest>,
     killed: impl Future<Output = ()>,
     inquiries: Inquiries,
 ) -> Result<(), ServerError> {
+    let protection = extended.protection();
+    let ExtendedSettings { server: settings, unfinished_bytes_max, shard, is_stand_in, .. } = extended;
     let spawn = |task: BoxedLocal<()>| spawner.spawn(task);
     let starting = spawn(Box::pin(inquiries.clone().answer_starting(reactor.clone())));
     // While a replica waits to join a cluster, it must notice new certificates, too.
@@ -357,6 +372,7 @@ async fn serve(
     let event_loop = start_event_loop(
         &settings,
         (shard, is_stand_in),
+        protection,
         opened,
         reactor.clone(),
         stop_request.clone(),
@@ -364,6 +380,9 @@ async fn serve(
     )?;
     event_loop.guard.unfinished_bytes_max.set(unfinished_bytes_max);
     starting.cancel().await;
+    if event_loop.exposes_users() {
+        return shut_down(&event_loop, Vec::new(), EndReason::UsersWithoutTls).await;
+    }
     let tasks = start_tasks(&spawner, &settings, &event_loop, listeners, keeping_current, inquiries);
     let iterating = event_loop.clone();
     let iterations = spawner.spawn(Box::pin(async move { iterating.run_iterations().await }));
@@ -404,8 +423,6 @@ fn start_tasks(
     tasks.extend(keeping_current);
     tasks.push(spawn(Box::pin(links::keep_links(event_loop.clone(), dialer))));
     tasks.push(spawn(Box::pin(inquiries.answer(event_loop.clone()))));
-    let demands_tls = settings.tls.as_ref().is_some_and(|tls| !tls.is_optional);
-    tasks.push(spawn(Box::pin(unauthenticated::keep_checking_clients(event_loop.clone(), demands_tls))));
     let (ticking, forming) = (event_loop.clone(), event_loop.clone());
     tasks.push(spawn(Box::pin(async move { ticking.tick().await })));
     tasks.push(spawn(Box::pin(async move { log_awaited_replicas(&forming).await })));
@@ -420,11 +437,19 @@ async fn wait_for_end(
     iterations: Task<NodeError>,
     gone: impl Future<Output = NodeError>,
 ) -> EndReason {
-    let stop = async {
+    let told = async {
         stop_request.wait().await;
+        EndReason::Stopped
+    };
+    let exposed = async {
+        unauthenticated::keep_checking_clients(event_loop.clone()).await;
+        EndReason::UsersWithoutTls
+    };
+    let stop = async {
+        let reason = future::or(told, exposed).await;
         tracing::info!("stopping");
         event_loop.drain().await;
-        EndReason::Stopped
+        reason
     };
     let failed = async { EndReason::Failed(iterations.await) };
     let gone = async { EndReason::Failed(gone.await) };
@@ -443,6 +468,10 @@ async fn shut_down(
     }
     match reason {
         EndReason::Stopped => Ok(event_loop.stop()?),
+        EndReason::UsersWithoutTls => {
+            event_loop.stop()?;
+            Err(ServerError::UsersWithoutTls)
+        }
         EndReason::Killed => {
             event_loop.abort();
             Ok(())
@@ -564,6 +593,7 @@ async fn recover(settings: &ServerSettings) -> Result<(Opened, u64, String), Ser
 fn start_event_loop(
     settings: &ServerSettings,
     (shard, is_stand_in): (quorate_protocol::shard::ShardId, bool),
+    protection: Protection,
     opened: Opened,
     reactor: Rc<Reactor>,
     stop: Rc<StopRequest>,
@@ -593,8 +623,10 @@ fn start_event_loop(
         pulse,
     };
     let in_flight_max = settings.node.in_flight_max;
-    let node =
-        Node::new(settings.node.clone(), opened.state, counters).of_shard(shard).waiting_if(is_stand_in);
+    let node = Node::new(settings.node.clone(), opened.state, counters)
+        .of_shard(shard)
+        .waiting_if(is_stand_in)
+        .protected_by(protection);
     let tls = settings.tls.clone();
     Ok(EventLoop::new(node, writer, inbox, reactor, settings.connections_max, in_flight_max, tls))
 }

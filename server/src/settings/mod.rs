@@ -79,7 +79,7 @@ pub(crate) struct Settings {
     replica: ReplicaSettings,
     #[command(flatten, next_help_heading = "The cluster: the same for all nodes")]
     cluster: ClusterSettings,
-    #[command(flatten, next_help_heading = "Encryption")]
+    #[command(flatten, next_help_heading = "Security")]
     tls: TlsFlags,
     #[command(flatten, next_help_heading = "Elections, reads and sessions")]
     timing: TimingSettings,
@@ -308,6 +308,7 @@ pub(crate) struct Plan {
     pub(crate) unfinished_bytes_max: usize,
     pub(crate) shard: ShardId,
     pub(crate) is_stand_in: bool,
+    pub(crate) trusts_network: bool,
     /// The address at which to listen for clients.
     pub(crate) listen: String,
     /// The address at which the other replicas reach this one, if it was given. A cluster of one needs this
@@ -391,6 +392,7 @@ impl Settings {
             unfinished_bytes_max,
             shard,
             is_stand_in: self.cluster.stand_in,
+            trusts_network: self.tls.trust_network,
             listen: self.replica.listen,
             peer_address,
             http,

@@ -1,4 +1,4 @@
-//! The settings of encrypted connections.
+//! The settings of encrypted connections, and of doing without them.
 
 use std::path::PathBuf;
 
@@ -14,7 +14,8 @@ pub(crate) struct TlsFlags {
     /// them
     #[arg(long, value_name = "DIR", env = "QUORATE_TLS")]
     tls: Option<PathBuf>,
-    /// With --tls, also accept connections that are not encrypted, while a running cluster moves to TLS
+    /// With --tls, also accept connections that are not encrypted, while a running cluster moves to TLS. Beyond
+    /// loopback, this needs --trust-network
     #[arg(
         long,
         action = ArgAction::Set,
@@ -25,6 +26,18 @@ pub(crate) struct TlsFlags {
         value_name = "BOOL"
     )]
     tls_optional: bool,
+    /// Trust every program that reaches this node. Otherwise it listens beyond loopback only with TLS, and serves only
+    /// loopback and clients with a certificate until the cluster has users
+    #[arg(
+        long,
+        action = ArgAction::Set,
+        env = "QUORATE_TRUST_NETWORK",
+        num_args = 0..=1,
+        default_missing_value = "true",
+        default_value = "false",
+        value_name = "BOOL"
+    )]
+    pub(super) trust_network: bool,
 }
 
 impl TlsFlags {

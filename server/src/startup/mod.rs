@@ -10,10 +10,10 @@ pub(crate) mod descriptors;
 mod ports;
 mod summary;
 
-use std::iter;
 use std::net::SocketAddr;
 
 use crate::directory::{self, DirectoryError, Identity};
+use crate::node::Protection;
 use crate::server::{ExtendedSettings, Listeners, ServerError, ServerSettings, check_is_local};
 use crate::settings::{Plan, WrongSetting};
 
@@ -55,15 +55,25 @@ impl Plan {
 
     /// Returns why a start with these settings would fail, as far as that shows while a node may still run with them.
     pub(crate) fn start_errors(&self) -> Vec<String> {
-        let wrong_settings = [self.tls.load(&self.server).map(drop), self.check_ports()];
-        let mut errors: Vec<_> =
-            wrong_settings.into_iter().filter_map(Result::err).map(|error| error.0).collect();
+        let mut errors = Vec::new();
+        match self.tls.load(&self.server) {
+            Ok(tls) => errors.extend(self.network_error(Protection::of(tls.as_ref(), self.trusts_network))),
+            Err(error) => errors.push(error.0),
+        }
+        errors.extend(self.check_ports().err().map(|error| error.0));
         let addresses = [Some(&*self.listen), self.needed_peer_address(), self.http.as_deref()];
         for address in addresses.into_iter().flatten() {
             errors
                 .extend(check_is_local(address, &self.server.resolver).err().map(|error| error.to_string()));
         }
         errors
+    }
+
+    fn network_error(&self, protection: Protection) -> Option<String> {
+        let peers = self.server.listen_peers.as_deref().or(self.peer_address.as_deref());
+        let names = [Some(&*self.listen), peers].into_iter().flatten();
+        let addresses = names.flat_map(|name| self.server.resolver.resolve(name).unwrap_or_default());
+        protection.check(&Vec::from_iter(addresses)).err().map(|error| error.to_string())
     }
 
     /// Returns the error of a start, if other nodes could not tell clients where to find this one.
@@ -77,14 +87,18 @@ impl Plan {
     }
 
     pub(crate) fn into_parts(self) -> (ExtendedSettings, Addresses) {
-        let Self { server, unfinished_bytes_max, shard, is_stand_in, listen, peer_address, http, .. } = self;
-        let addresses = Addresses { clients: listen, peers: peer_address, http };
-        (ExtendedSettings { server, unfinished_bytes_max, shard, is_stand_in }, addresses)
+        let Self { server, unfinished_bytes_max, shard, is_stand_in, trusts_network, .. } = self;
+        let addresses = Addresses { clients: self.listen, peers: self.peer_address, http: self.http };
+        (ExtendedSettings { server, unfinished_bytes_max, shard, is_stand_in, trusts_network }, addresses)
     }
 }
 
 /// Opens the node's ports, completes its advertised address, and logs its settings.
-pub(crate) fn listen(server: &mut ServerSettings, addresses: &Addresses) -> Result<Listeners, ServerError> {
+pub(crate) fn listen(
+    settings: &mut ExtendedSettings,
+    addresses: &Addresses,
+) -> Result<Listeners, ServerError> {
+    let server = &mut settings.server;
     let mut listeners = server.listen(&addresses.clients, addresses.peers.as_deref())?;
     if let Some(address) = &addresses.http {
         listeners = listeners.with_http(address)?;
@@ -92,10 +106,7 @@ pub(crate) fn listen(server: &mut ServerSettings, addresses: &Addresses) -> Resu
     server.complete_advertise(&listeners)?;
     let unknown = |error| ServerError::Listen { address: addresses.clients.clone(), error };
     let clients = listeners.client_address().map_err(unknown)?;
-    summary::log_settings(server, clients);
-    let all = iter::once(clients).chain(listeners.peer_addresses().map_err(unknown)?).collect();
-    if let Some(warning) = summary::unencrypted_warning(server.tls.as_ref(), all) {
-        tracing::warn!("{warning}");
-    }
+    settings.check_network(&listeners)?;
+    summary::log_settings(&settings.server, clients);
     Ok(listeners)
 }

@@ -6,9 +6,8 @@ use std::path::Path;
 use quorate_protocol::{Leadership, Quorums};
 
 use crate::directory::{self, DirectorySettings, Identity};
-use crate::net::address::joined;
 use crate::replica::Membership;
-use crate::server::{ServerSettings, TlsSettings};
+use crate::server::ServerSettings;
 use crate::settings::MemoryBound;
 
 /// Logs in one line what the settings mean.
@@ -74,29 +73,6 @@ fn unexpanded_path_warning(data: &Path) -> Option<String> {
     })
 }
 
-/// A warning if other machines can reach this replica over connections that are not encrypted.
-pub(super) fn unencrypted_warning(
-    tls: Option<&TlsSettings>,
-    mut addresses: Vec<SocketAddr>,
-) -> Option<String> {
-    addresses.retain(|address| !address.ip().is_loopback());
-    if addresses.is_empty() {
-        return None;
-    }
-    let addresses = joined(&addresses);
-    match tls {
-        None => Some(format!(
-            "connections from other machines to {addresses} are not encrypted: add --tls DIR, with \
-             certificates that 'quorate-server certificates' makes"
-        )),
-        Some(tls) if tls.is_optional => Some(format!(
-            "other machines can connect to {addresses} without encryption: leave out --tls-optional once all \
-             nodes and clients use TLS"
-        )),
-        Some(_) => None,
-    }
-}
-
 /// Explains which failures stop writes.
 fn writes_stop(quorums: Quorums) -> String {
     match quorums.replicas() - quorums.quorum() {
@@ -138,16 +114,5 @@ mod tests {
         {
             assert_eq!(unexpanded_path_warning(Path::new(path)).is_some(), warns, "{path}");
         }
-    }
-
-    #[test]
-    fn a_replica_that_other_machines_reach_without_encryption_says_so() {
-        let warning = |addresses: &[&str]| {
-            unencrypted_warning(None, addresses.iter().map(|at| at.parse().unwrap()).collect())
-        };
-        let said = warning(&["127.0.0.1:7401", "10.0.0.1:7501"]).unwrap();
-        assert!(said.contains("to 10.0.0.1:7501 are") && said.contains("--tls DIR"), "{said}");
-        assert!(warning(&["0.0.0.0:7401"]).is_some());
-        assert_eq!(warning(&["127.0.0.1:7401", "[::1]:7501"]), None);
     }
 }

@@ -97,9 +97,10 @@ impl TestNode {
     /// Starts the node on its reserved ports.
     pub(super) fn start(&mut self) -> Result<(), TestError> {
         let [clients, peers] = [&self.clients, &self.peers].map(|port| port.address.to_string());
-        let mut settings = ExtendedSettings { shard: self.shard, ..self.settings.clone().into() };
+        let mut settings =
+            ExtendedSettings { shard: self.shard, trusts_network: true, ..self.settings.clone().into() };
         let addresses = Addresses { clients, peers: Some(peers), http: None };
-        let listeners = startup::listen(&mut settings.server, &addresses)?;
+        let listeners = startup::listen(&mut settings, &addresses)?;
         let (orders, received) = channel::unbounded();
         let background = Background::start(settings, listeners, Box::pin(carry_out(received)))
             .map_err(|source| TestError::Thread { node: self.id(), source })?;

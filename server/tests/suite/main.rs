@@ -22,6 +22,7 @@ mod lag;
 mod local;
 mod members;
 mod memory;
+mod network;
 mod nohup;
 mod offline;
 mod recover;

@@ -18,7 +18,7 @@ fn start() -> (Cluster, [SocketAddr; 3]) {
     let mut cluster = Cluster::start(0);
     let directory = cluster.directory.path().to_owned();
     let authority = Authority::new("hostile", Validity::days(10)).unwrap();
-    authority.save(&directory.join("ca")).unwrap();
+    authority.save(&directory.join("ca"), None).unwrap();
     let nodes = [1, 2, 3].map(|node| (format!("tls-{node}"), Identity::Node(node)));
     for (name, identity) in nodes.into_iter().chain([("ann".into(), Identity::Client("ann".into()))]) {
         let files = authority.issue(&identity, Validity::days(10)).unwrap();

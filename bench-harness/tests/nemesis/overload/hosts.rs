@@ -75,7 +75,11 @@ impl Hosts {
             let mut command = programs().command("quorate-server");
             command.args([format!("--id={node}"), format!("--listen={}:7401", address(host))]);
             command.args(nodes().map(|(peer, host)| format!("--replica={peer}={}:7501", address(host))));
-            command.arg(format!("--quorum={quorum}")).args(["--cluster=hosts", "--busy-poll-us=0"]);
+            command.arg(format!("--quorum={quorum}")).args([
+                "--cluster=hosts",
+                "--busy-poll-us=0",
+                "--trust-network",
+            ]);
             command.arg("--data").arg(self.directory.join(format!("node-{host}")));
             self.nodes.insert(host, self.start(host, &mut command, "node"));
         }

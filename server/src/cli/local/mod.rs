@@ -212,6 +212,8 @@ impl Local {
             let nodes: Vec<_> = node_ids(size.founded.replicas()).zip(&mut ports).collect();
             let mut shared = vec![
                 format!("--quorum={}", size.founded.quorum()),
+                // The nodes listen only on loopback, and a trial may include users.
+                "--trust-network".into(),
                 format!("--memory-mib={}", memory_mib.clamp(1, u32::MAX.into())),
             ];
             let group = self.group(shard);

@@ -40,7 +40,7 @@ pub(in crate::cli) struct Restore {
     /// may still run.
     #[arg(long)]
     dry_run: bool,
-    /// Leave out the users, so that every client has all permissions in the new cluster. Use this flag for all
+    /// Leave out the users, so that clients on 127.0.0.1 or with a certificate may do everything. Use this flag for all
     /// nodes of the new cluster, or for none.
     #[arg(long)]
     without_users: bool,
@@ -245,7 +245,11 @@ pub(super) fn describe_contents(Contents { has_users, shard, region }: Contents)
         )
     });
     waits.or(is_apart).unwrap_or_default()
-        + if has_users { "" } else { "There are no users, so every client has all permissions.\n" }
+        + if has_users {
+            ""
+        } else {
+            "There are no users, so every client that the nodes let in has all permissions.\n"
+        }
 }
 
 /// Adds the ways out to an error of a tool that works in place, if the disk lacks room.

@@ -10,7 +10,7 @@ use quorate_protocol::user::{self, ANONYMOUS, User};
 /// What a client has shown when it connected.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Credentials {
-    /// The client has neither a token nor a certificate, so it belongs to the user [`ANONYMOUS`].
+    /// The client has neither a token nor the certificate of another user, so it belongs to the user [`ANONYMOUS`].
     #[default]
     None,
     /// The name in the client's certificate, which was checked. The client has no token.
@@ -37,7 +37,7 @@ impl Credentials {
     /// client has sent no token.
     pub(crate) fn or_certificate(self, name: Option<String>) -> Self {
         match (self, name) {
-            (Self::None, Some(name)) => Self::Certificate(name),
+            (Self::None, Some(name)) if name != ANONYMOUS => Self::Certificate(name),
             (shown, _) => shown,
         }
     }

@@ -2,7 +2,8 @@
 //!
 //! The users are [keys of the store](quorate_protocol::user). This module keeps them in a parsed form, and
 //! reads them again whenever an entry or a checkpoint may have changed them. So a change takes effect at
-//! once, also for clients that are connected. In a cluster without users, every client has all permissions.
+//! once, also for clients that are connected. In a cluster without users, each client that the
+//! [`network`] lets in has all permissions.
 //!
 //! Nodes learn of changed permissions from the log, and a node that lags behind may not know them yet. So a
 //! refusal is final only if it comes from a leader that has applied all entries of earlier leaders. The other
@@ -21,18 +22,19 @@
 
 mod audit;
 mod credentials;
+mod network;
 mod permissions;
 mod session_owners;
 mod user_changes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quorate_protocol::request::Consistency;
 use quorate_protocol::response::{Refusal, SessionError};
 use quorate_protocol::user::{self, ANONYMOUS, User};
-use quorate_protocol::{Index, NodeId, SessionId, Term, region, shard};
+use quorate_protocol::{Index, NodeId, SessionId, Term, reason, region, shard};
 
 use super::effects::ClientId;
 use super::members::Members;
@@ -46,6 +48,7 @@ use session_owners::SessionOwners;
 use user_changes::{UserChange, UsersInLog};
 
 pub(crate) use credentials::Credentials;
+pub(crate) use network::{Caller, Protection};
 pub(super) use user_changes::changes_users;
 
 /// A client that is connected.
@@ -53,6 +56,8 @@ pub(super) use user_changes::changes_users;
 struct Client {
     remote: Option<SocketAddr>,
     credentials: Credentials,
+    /// Whether the client is [refused while there are no users](network).
+    is_stranger: bool,
     /// The client's user; `None` if it belongs to none.
     user: Option<Arc<User>>,
 }
@@ -70,8 +75,13 @@ pub(super) struct Access {
     /// Whether another node has said that the cluster has users. This matters only until this node has caught
     /// up for the first time since it started, so it is never reset. After catching up, the node relies on
     /// its own data and log.
-    pub(super) exist_elsewhere: bool,
+    exist_elsewhere: bool,
+    pub(super) protection: Protection,
+    /// The other nodes that had no [`Protection`] when they last connected.
+    unprotected: BTreeSet<NodeId>,
     clients: BTreeMap<ClientId, Client>,
+    /// How many of the clients are strangers.
+    strangers: usize,
     /// The last change that this node has appended as a leader.
     change: Option<UserChange>,
     owners: SessionOwners,
@@ -91,21 +101,32 @@ impl Access {
         !self.users.is_empty() || self.in_log.is_some()
     }
 
+    /// Whether no client that is connected can lack a permission.
+    #[inline]
+    pub(super) fn allows_everything(&self) -> bool {
+        !self.has_users() && self.strangers == 0
+    }
+
     /// Whether the cluster has users, but this node knows none of them.
     pub(super) fn lacks_users(&self) -> bool {
         self.exist_elsewhere && !self.has_users()
     }
 
-    /// Whether all requests with these credentials are refused for lack of a user. `user` is the one that they
-    /// have in this node's data.
-    fn lack(&self, credentials: &Credentials, user: Option<&User>) -> bool {
-        let lacks_user = |log: &UsersInLog| !log.users.is_empty() && credentials.find(&log.users).is_none();
-        !self.users.is_empty() && user.is_none() || self.in_log.as_ref().is_some_and(lacks_user)
+    /// Whether all requests of a client are refused for lack of a user.
+    fn lack(&self, client: &Client) -> bool {
+        let lacks_in_data = if self.users.is_empty() { client.is_stranger } else { client.user.is_none() };
+        let lacks_in_log = |log: &UsersInLog| match log.users.is_empty() {
+            true => client.is_stranger,
+            false => client.credentials.find(&log.users).is_none(),
+        };
+        lacks_in_data || self.in_log.as_ref().is_some_and(lacks_in_log)
     }
 
     /// Drops a client that has disconnected.
     pub(super) fn forget(&mut self, client: ClientId) {
-        self.clients.remove(&client);
+        if self.clients.remove(&client).is_some_and(|client| client.is_stranger) {
+            self.strangers -= 1;
+        }
     }
 
     /// Forgets the owners of sessions that this node recorded when it last led. The entries that opened these
@@ -155,15 +176,21 @@ impl Access {
         let in_log = self.in_log.as_ref().map(|in_log| &in_log.users);
         let user_in_log = in_log.and_then(|users| client.credentials.find(users));
         let states = [(Some(&self.users), client.user.as_deref()), (in_log, user_in_log.as_deref())];
+        // An empty node cannot check a token yet, and an operator who has only a token must see how it catches up.
+        let awaits_users = self.exist_elsewhere || in_log.is_some_and(|users| !users.is_empty());
+        let needs_users = client.is_stranger && !(awaits_users && is_about_this_node(operation));
         let (users, missing) = states.into_iter().find_map(|(users, user)| {
-            let users = users.filter(|users| !users.is_empty())?; // Without users, clients have all permissions.
+            let users = users.filter(|users| needs_users || !users.is_empty())?;
             Some((users, permissions::check(user, operation).err()?))
         })?;
         let name = client.credentials.name();
-        // If no user has the name in the client's certificate, that is why it lacks the permission.
-        let (cause, told) = match matches!(missing, MissingPermission::Any) || !users.contains_key(name) {
-            true => (Cause::NoUser, client.credentials.unknown()),
-            false => (Cause::NoPermission, missing.told_to(name)),
+        let (cause, told) = if users.is_empty() {
+            (Cause::NoUser, reason::stranger())
+        } else if missing == MissingPermission::Any || !users.contains_key(name) {
+            // If no user has the name in the client's certificate, that is why it lacks the permission.
+            (Cause::NoUser, client.credentials.unknown())
+        } else {
+            (Cause::NoPermission, missing.told_to(name))
         };
         if !client.credentials.is_probe() {
             self.audit.refused(cause, name, permissions::name(operation), client.remote);
@@ -197,26 +224,31 @@ impl Access {
         true
     }
 
-    /// Registers a client that has connected, with what it has shown in its hello. A client that is not
-    /// registered belongs to the user [`ANONYMOUS`].
-    pub(super) fn client_connected(
-        &mut self,
-        client: ClientId,
-        remote: SocketAddr,
-        credentials: Credentials,
-    ) {
-        let user = credentials.find(&self.users);
-        self.clients.insert(client, Client { remote: Some(remote), credentials, user });
+    fn client_of(&self, caller: &Caller) -> Client {
+        Client {
+            remote: Some(caller.remote),
+            credentials: caller.credentials.clone(),
+            is_stranger: self.is_stranger(caller),
+            user: caller.credentials.find(&self.users),
+        }
     }
 
-    /// Whether the cluster has users, and a client with these credentials belongs to none that this node knows.
-    pub(super) fn is_unauthenticated(&self, credentials: &Credentials) -> bool {
-        self.lack(credentials, credentials.find(&self.users).as_deref())
+    /// Registers a client that has connected. One that is not registered belongs to the user [`ANONYMOUS`].
+    pub(super) fn client_connected(&mut self, id: ClientId, caller: &Caller) {
+        self.forget(id);
+        let client = self.client_of(caller);
+        self.strangers += usize::from(client.is_stranger);
+        self.clients.insert(id, client);
+    }
+
+    /// Whether this node would refuse all requests of a client, because it knows no user for it.
+    pub(super) fn is_unauthenticated(&self, caller: &Caller) -> bool {
+        self.lack(&self.client_of(caller))
     }
 
     /// Each connected client, and whether it is [unauthenticated](Self::is_unauthenticated).
     pub(super) fn judge_clients(&self) -> impl Iterator<Item = (ClientId, bool)> {
-        self.clients.iter().map(|(id, client)| (*id, self.lack(&client.credentials, client.user.as_deref())))
+        self.clients.iter().map(|(id, client)| (*id, self.lack(client)))
     }
 
     /// Whether these credentials prove that a client is an administrator. The permissions of [`ANONYMOUS`] do not
@@ -228,9 +260,8 @@ impl Access {
             && credentials.find(&self.users).is_some_and(|user| user.administers())
     }
 
-    /// Refuses a request that the client's user may not make. A new leader also refuses changes until it
-    /// knows whether the permissions of users have changed. In a cluster without users, this costs only two
-    /// comparisons.
+    /// Refuses a request that the client may not make. A new leader also refuses changes until it knows whether
+    /// the permissions of users have changed. In a cluster without users, this costs only three comparisons.
     #[inline]
     pub(super) fn check_request(
         &mut self,
@@ -242,7 +273,7 @@ impl Access {
         storage: &Storage,
     ) -> Result<(), Refusal> {
         if !self.has_users() {
-            return Ok(());
+            return self.check_permissions(client, operation, replica, members);
         }
         self.check_user(client, operation, replica, members)?;
         // If the disk is full or stalled, a later check refuses the change and names that reason.
@@ -267,7 +298,7 @@ impl Access {
         replica: &Replica,
         members: &Members,
     ) -> Result<(), Refusal> {
-        if self.has_users() { self.check_user(client, operation, replica, members) } else { Ok(()) }
+        if self.allows_everything() { Ok(()) } else { self.check_user(client, operation, replica, members) }
     }
 
     fn check_user(

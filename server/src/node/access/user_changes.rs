@@ -28,7 +28,7 @@ use quorate_protocol::user::{self, ANONYMOUS, USERS_MAX, User};
 use quorate_protocol::{CONFIGURATION_VERSION, Index, Term, parse};
 
 use super::audit::{shown, user_change};
-use super::{Access, Credentials};
+use super::{Access, Client};
 use crate::node::effects::ClientId;
 use crate::node::members::Members;
 use crate::replica::Replica;
@@ -126,6 +126,10 @@ impl Access {
             return Err(Refusal::NotReady("an earlier change of users is not complete: try again".into()));
         }
         self.check_users_after(client, write).map_err(Refusal::BadRequest)?;
+        if !self.has_users() && write.steps().any(|step| written_key(&step).and_then(user::name_of).is_some())
+        {
+            self.check_protected(members.identity().node, leader.nodes())?;
+        }
         match members.links.older_than(CONFIGURATION_VERSION).next().filter(|_| !self.has_users()) {
             Some(node) => Err(Refusal::NotReady(format!(
                 "node {node} runs an older release, which ignores the permissions of users: upgrade it first"
@@ -135,8 +139,8 @@ impl Access {
     }
 
     /// Checks whether the users would be valid after a write. The client that sends the write must still be
-    /// an administrator then. This proves that at least one administrator can connect, even if the tokens of
-    /// all others are lost. The error says what is wrong.
+    /// an administrator then, or be let in without users. This proves that at least one administrator can connect,
+    /// even if the tokens of all others are lost. The error says what is wrong.
     fn check_users_after(&self, client: ClientId, write: &Write<'_>) -> Result<(), String> {
         for step in write.steps() {
             let Some(key) = written_key(&step).filter(|key| user::is_reserved(key)) else { continue };
@@ -158,22 +162,23 @@ impl Access {
                        administer, with 'quorate users allow NAME --admin'";
             return Err(why.into());
         }
-        let sender = match self.clients.get(&client) {
-            Some(client) => client.credentials.find(&users),
-            None => Credentials::None.find(&users),
+        let unregistered = Client::default();
+        let sender = self.clients.get(&client).unwrap_or(&unregistered);
+        let may_administer = match users.is_empty() {
+            true => !sender.is_stranger,
+            false => sender.credentials.find(&users).is_some_and(|user| user.administers()),
         };
-        if users.is_empty() || sender.is_some_and(|user| user.administers()) {
+        if may_administer {
             return Ok(());
         }
-        let why = match self.users.is_empty() {
-            true => {
-                "the client that adds the first user has to stay an administrator: run 'quorate users add NAME \
-                 --admin' without a token"
-            }
-            false => {
-                "after this change, this client could not administer the cluster: make the change with \
-                 'quorate --token-file FILE' and the token of an administrator who remains one"
-            }
+        let why = if users.is_empty() {
+            "without users, this client would be refused: make the change from 127.0.0.1, or with a certificate \
+             that 'quorate-server certificates issue ca --client NAME --out DIR' has made"
+        } else if self.users.is_empty() {
+            "the client that adds the first user has to show its token, as 'quorate users add NAME --admin' does"
+        } else {
+            "after this change, this client could not administer the cluster: make the change with \
+             'quorate --token-file FILE' and the token of an administrator who remains one"
         };
         Err(why.into())
     }

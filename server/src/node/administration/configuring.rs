@@ -184,6 +184,9 @@ fn begin_to_configure(
             member.node
         )));
     }
+    if context.base.access.has_users() {
+        context.base.access.check_protected(context.base.members.identity().node, changed.nodes())?;
+    }
     // Each connected node gets the entry, also one that the entry removes.
     if let Some(node) = context.base.members.links.older_than(CONFIGURATION_VERSION).next() {
         return Err(Refusal::NotReady(format!(

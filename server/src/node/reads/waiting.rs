@@ -375,7 +375,7 @@ fn check_permissions_again(
     client: ClientId,
     query: &Query<'_>,
 ) -> Result<(), Refusal> {
-    if !context.base.access.has_users() {
+    if context.base.access.allows_everything() {
         return Ok(());
     }
     context

@@ -21,6 +21,7 @@ mod freshness;
 mod half_formed;
 mod health;
 mod holds;
+mod network;
 mod overload;
 mod passing_on;
 mod permissions;
@@ -336,13 +337,11 @@ impl World {
     /// Introduces `other` to `id`, and links `id` to it.
     fn meet(&mut self, id: u8, other: u8) -> Result<(), HelloRefusal> {
         let introduction = self.machine(other).node.introduction();
-        let has_users = self.machine(other).node.has_users();
+        let announcement = self.machine(other).node.announcement();
         let machine = self.machine(id);
         machine.meet(&introduction)?;
         machine.node.note_version(introduction.node, quorate_protocol::REPLICA_VERSION);
-        if has_users {
-            machine.node.note_users();
-        }
+        machine.node.note_announcement(introduction.node, announcement);
         let member = self.identity(other);
         self.links.insert((id, other));
         self.event(id, Event::Connected(member));

@@ -32,7 +32,7 @@ pub(super) fn connect(world: &mut World, node: u8, client: ClientId, authenticat
 }
 
 fn connect_with(world: &mut World, node: u8, client: ClientId, credentials: Credentials) {
-    world.machine(node).node.client_connected(client, ([127, 0, 0, 1], 9000).into(), credentials);
+    world.machine(node).node.client_connected(client, &Caller::local(credentials));
 }
 
 /// Sends a request of a client, and returns its answer. Answers to other requests stay in the queue.
@@ -236,7 +236,7 @@ fn a_client_makes_no_change_after_which_it_could_not_administer() {
     let (mut world, all) = (World::formed(1, 1), &[Right::Administer][..]);
     connect(&mut world, 1, 7, &token("other"));
     let told = refused(&set_users(&mut world, 7, &[("root", all), (ANONYMOUS, all)]));
-    assert!(told.contains("without a token"), "{told}");
+    assert!(told.contains("has to show its token"), "{told}");
     set_users(&mut world, 1, &[("root", all), (ANONYMOUS, all)]).receipt();
     let told = refused(&set_users(&mut world, 1, &[(ANONYMOUS, &[])]));
     assert!(told.contains("--token-file"), "{told}");
@@ -376,7 +376,7 @@ fn every_client_is_a_stranger_to_a_node_that_has_heard_of_users_and_knows_none()
     let mut world = with_users(3, 2);
     world.replace(3);
     world.meet(3, 1).unwrap();
-    world.machine(3).node.note_users();
+    world.machine(3).node.note_announcement(node_id(1), quorate_protocol::handshake::HAS_USERS);
     connect(&mut world, 3, 1, "");
     connect(&mut world, 3, ROOT, &token("root"));
     let judged = |world: &mut World| world.machine(3).node.judge_clients(Time::ZERO).collect::<Vec<_>>();

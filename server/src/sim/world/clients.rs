@@ -13,7 +13,7 @@ use super::seed::{MILLISECOND, below, count, one_in};
 use super::stream::Stream;
 use super::text::{shown_request, shown_response};
 use super::{Notice, Scenario, World, with};
-use crate::node::{ClientId, Credentials, Event};
+use crate::node::{Caller, ClientId, Credentials, Event};
 use crate::sim::effects::encoded;
 
 pub(super) const COUNTED: [&str; 3] = [LOST_REQUESTS, LOST_ANSWERS, LATE_ANSWERS];
@@ -67,7 +67,8 @@ impl<S: Scenario> World<S> {
         }
         stream.send(&encoded(&Reply::Welcome(node.welcome(false))));
         let credentials = Credentials::new(Hello::parse(hello).unwrap().authentication);
-        node.client_connected(client, ([127, 2, 0, stream.remote() as u8], 0).into(), credentials);
+        let remote = ([127, 2, 0, stream.remote() as u8], 0).into();
+        node.client_connected(client, &Caller { remote, has_certificate: false, credentials });
         life.clients.insert(client, stream.clone());
         Some(client)
     }

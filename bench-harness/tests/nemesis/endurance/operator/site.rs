@@ -25,7 +25,7 @@ pub(super) const POLL: Duration = Duration::from_millis(5);
 const RESERVING_PORT: u16 = 7400;
 
 /// Small nodes, which put up with a busy machine.
-pub(super) const OPTIONS: &str = "--segment-mib=1 --memory-mib=16 --watch-history-mib=1 --busy-poll-us=0 --heartbeat-ms=200 \
+pub(super) const OPTIONS: &str = "--trust-network --segment-mib=1 --memory-mib=16 --watch-history-mib=1 --busy-poll-us=0 --heartbeat-ms=200 \
                        --election-timeout-ms=3000 --disk-stall-ms=30000 --disk-timeout-ms=600000";
 
 pub(super) struct Site<'a> {

@@ -10,10 +10,11 @@ use smol::Timer;
 
 use super::super::arguments::{Arguments, Format, WaitArguments};
 use super::super::exit::{Exit, Failure, say_for_now, say_progress};
+use super::super::token::is_stranger;
 use super::super::{builder, node};
 use super::goal::{Goal, later};
 use super::summary::{Cluster, answers, different_clusters};
-use super::{no_answer, supported, survey};
+use super::{NoAnswer, QueriedServer, no_answer, supported, survey};
 
 const POLL_PAUSE: Duration = Duration::from_millis(250);
 
@@ -66,6 +67,18 @@ async fn check_goal_once(
             || later(no_answer(&asked)),
             |failure| Failure::new(Exit::Refused, failure.message),
         ));
+    }
+    // Applications without a certificate would fail as soon as this node leads. With a token, the node may only lack the
+    // users so far.
+    for QueriedServer { server, answer, .. } in &asked {
+        if let (Err(NoAnswer::Failed(error)), None) = (answer, token)
+            && is_stranger(error)
+        {
+            return Err(Failure::new(
+                Exit::Refused,
+                format!("the node at {server} refuses this client: {error}"),
+            ));
+        }
     }
     if let Some(message) = different_clusters(&asked) {
         return Err(Failure::new(Exit::WrongUse, format!("{message}, or choose a shard with --shard N")));
