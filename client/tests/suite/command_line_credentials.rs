@@ -80,7 +80,6 @@ fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
     let old = run(root, &["users", "add", "app", "--read", "a"]);
     let new = run(root, &["users", "new-token", "app"]);
     run(root, &["users", "new-token", "app", "--drop-old"]);
-    run(root, &["users", "remove", "anonymous"]);
     for (name, token) in [
         ("old.token", &*old),
         ("unknown.token", &*new.replace("app.", "ape.")),

@@ -320,8 +320,7 @@ fn a_key_that_the_cluster_refuses_is_named() {
     let cluster = builder(1).start().unwrap();
     let (servers, (from, _)) = (&servers(&cluster), source(&[b"a/1", b"b\n", b"a/2"], |_| None));
     let root = &add("", servers, &["root", "--admin"]);
-    quorate_as(root, servers, &["users", "allow", "anonymous", "--write", "a/"]).printed();
-    quorate_as(root, servers, &["users", "deny", "anonymous", "--admin"]).printed();
+    quorate_as(root, servers, &["users", "add", "anonymous", "--write", "a/"]).printed();
     let (code, stdout, stderr) = import(servers, &from, "", &[]);
     assert_eq!((code, stdout.as_str()), (Some(1), "1 key written, 0 skipped\n"), "{stderr}");
     assert!(stderr.starts_with("quorate: the cluster refuses the key b\\n: "), "{stderr}");

@@ -171,7 +171,6 @@ fn all_shards_learn_the_new_members_of_one() {
 fn users_hold_in_all_shards_and_a_missed_shard_is_named() {
     let (mut shards, first, second) = two_shards(1);
     let old = &add("", &second, &["root", "--admin"]);
-    quorate_as(old, &second, &["users", "remove", "anonymous"]).printed();
     let app = &add(old, &first, &["app", "--write", ""]);
     for (servers, key) in [(&first, "a"), (&first, "b"), (&second, "a")] {
         refused("", servers, &["set", key, "1"]);
@@ -237,13 +236,8 @@ fn an_added_shard_gets_the_users_and_is_reached_with_the_same_certificates() {
         command
     };
     let root = &command("", first, "users add root --admin").printed();
-    let lines = [
-        "users add ann --no-token --read a",
-        "users remove anonymous",
-        "set a 1",
-        &format!("shards add {second}"),
-        "shards rebalance",
-    ];
+    let lines =
+        ["users add ann --no-token --read a", "set a 1", &format!("shards add {second}"), "shards rebalance"];
     _ = lines.map(|line| command(root, first, line).printed());
     for servers in [first, second] {
         assert_eq!(command("", servers, "get a").printed(), "1\n");
@@ -256,8 +250,7 @@ fn an_added_shard_gets_the_users_and_is_reached_with_the_same_certificates() {
 fn an_import_into_shards_names_the_line_that_is_refused() {
     let (_shards, first, _) = two_shards(1);
     let root = &add("", &first, &["root", "--admin"]);
-    quorate_as(root, &first, &["users", "allow", "anonymous", "--write", "a/", "--read", ""]).printed();
-    quorate_as(root, &first, &["users", "deny", "anonymous", "--admin"]).printed();
+    quorate_as(root, &first, &["users", "add", "anonymous", "--write", "a/", "--read", ""]).printed();
     let lines: String =
         (1..=40).map(|line| format!("{}/{line:02}\tx\n", if line == 31 { "b" } else { "a" })).collect();
     let refused = quorate_fed(&first, &["import"], lines.clone()).code(1);

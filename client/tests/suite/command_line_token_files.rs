@@ -21,6 +21,7 @@ fn run(directory: &Path, servers: &str, line: &str) -> (Option<i32>, String, Str
 fn a_token_goes_only_into_a_new_file_of_its_owner() {
     let (shards, directory) = (builder(1).start_shards(2).unwrap(), tempfile::tempdir().unwrap());
     let (path, servers) = (directory.path(), &servers(&shards[0]));
+    run(path, servers, "users add anonymous --admin");
     for (line, file) in [("users add root --admin", "first"), ("users new-token root", "second")] {
         let (code, output, _) = run(path, servers, &format!("{line} --out {file}"));
         assert_eq!((code, output), (Some(0), format!("the new token of user root is in {file}\n")));
@@ -35,6 +36,7 @@ fn a_token_goes_only_into_a_new_file_of_its_owner() {
 fn a_refused_command_changes_neither_the_users_nor_the_files() {
     let (cluster, directory) = (builder(1).start().unwrap(), tempfile::tempdir().unwrap());
     let (path, servers) = (directory.path(), &servers(&cluster));
+    run(path, servers, "users add anonymous --admin");
     run(path, servers, "users add root --admin --out old");
     fs::write(path.join("empty"), "").unwrap();
     symlink("nowhere", path.join("link")).unwrap();
@@ -68,9 +70,9 @@ fn a_refused_command_changes_neither_the_users_nor_the_files() {
 fn the_file_of_a_change_whose_outcome_is_unknown_has_the_token() {
     let (cluster, directory) = (builder(1).start().unwrap(), tempfile::tempdir().unwrap());
     let (network, file) = (Proxy::to(&cluster), directory.path().join("token"));
-    // Only the write of the first user has this name.
-    network.set(Network::Holding("anonymous"));
-    let line = format!("users add root --admin --out {}", file.display());
+    // Only the write of the user has this prefix.
+    network.set(Network::Holding("orders/"));
+    let line = format!("users add root --admin --read orders/ --out {}", file.display());
     waits("", &network.addresses().join(","), &line, 5, &["only if its token is refused"]);
     assert!(fs::read_to_string(&file).unwrap().starts_with("root."));
 }

@@ -1,5 +1,7 @@
 //! Tests of users with a real cluster and the command line: tokens, permissions, and what a refusal says.
 
+use std::fs;
+
 use crate::alone::alone;
 use crate::programs::users::{add, ended, quorate_as, refused};
 use crate::programs::{PATIENCE, Program, cluster, quorate, servers};
@@ -11,18 +13,51 @@ use quorate_tls::Identity;
 use serde_json::{Value as Json, json};
 
 #[test]
+fn the_first_user_closes_all_shards() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("token");
+    for out in [&[][..], &["--out", file.to_str().unwrap()]] {
+        let shards = TestCluster::builder(1, 1).patience(PATIENCE).start_shards(2).unwrap();
+        let printed = add("", &servers(&shards[1]), &[&["root", "--admin"], out].concat());
+        let root = &fs::read_to_string(&file).unwrap_or(printed);
+        for (shard, key) in shards.iter().zip(["b", "a"]) {
+            assert!(refused("", &servers(shard), &["get", key]).contains("takes only clients with a token"));
+            quorate_as(root, &servers(shard), &["set", key, "1"]).printed();
+        }
+        let servers = servers(&shards[0]);
+        assert_eq!(quorate_as(root, &servers, &["users", "--format", "json"]).printed().lines().count(), 1);
+        quorate_as(root, &servers, &["users", "remove", "anonymous"]).printed();
+    }
+}
+
+#[test]
+fn no_first_user_is_added_that_would_lock_the_operator_out() {
+    let cluster = TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap();
+    let servers = servers(&cluster);
+    assert!(refused("", &servers, &["users", "add", "app", "--read", "a/"]).contains("add --admin"));
+    assert!(
+        refused("", &servers, &["users", "add", "ann", "--admin", "--no-token"]).contains("needs a token")
+    );
+    for sink in ["/dev/null", "/dev/full"] {
+        let mut command = quorate(&servers, &["users", "add", "root", "--admin"]);
+        command.stdout(fs::File::create(sink).unwrap());
+        let (code, _, said) = ended(command);
+        assert!(code == Some(1) && said.contains("its token would be lost"), "{said}");
+    }
+    assert!(quorate(&servers, &["users"]).printed().starts_with("there are no users"));
+}
+
+#[test]
 fn a_cluster_gets_users_without_a_pause() {
     let Some(()) = alone() else { return };
     let mut cluster = cluster();
     let servers = servers(&cluster);
     quorate(&servers, &["set", "orders/1", "tea"]).printed();
     assert!(quorate(&servers, &["users"]).printed().starts_with("there are no users"));
-    assert!(refused("", &servers, &["users", "add", "app", "--read", "orders/"]).contains("add --admin"));
 
-    let (code, root, said) = ended(quorate(&servers, &["users", "add", "root", "--admin"]));
-    assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("'quorate --token-file FILE users remove anonymous'"), "{said}");
-    let root = root.trim_end();
+    let (code, _, said) = ended(quorate(&servers, &["users", "add", "anonymous", "--admin"]));
+    assert!(code == Some(0) && said.contains("'quorate users remove anonymous'"), "{said}");
+    let root = &add("", &servers, &["root", "--admin"]);
     quorate(&servers, &["set", "orders/2", "milk"]).printed();
     let app = &add(root, &servers, &["app", "--read", "orders/", "--write", "orders/new/"]);
     let without_token = refused("", &servers, &["users", "remove", "anonymous"]);
@@ -61,10 +96,9 @@ fn a_client_with_the_certificate_of_a_user_needs_no_token() {
         command
     };
     let root = quorate_of("ann", "", &["users", "add", "root", "--admin"]).printed();
-    quorate_of("ann", "", &["set", "a/1", "still"]).printed();
+    quorate_of("ann", &root, &["set", "a/1", "still"]).printed();
     let add = ["users", "add", "app", "--no-token", "--read", "a/"];
     assert_eq!(quorate_of("ann", &root, &add).printed(), "user app is added\n");
-    quorate_of("ann", &root, &["users", "remove", "anonymous"]).printed();
 
     assert_eq!(quorate_of("app", "", &["get", "a/1"]).printed(), "still\n");
     for (name, key, advice) in
@@ -99,7 +133,6 @@ fn a_new_node_joins_a_cluster_that_takes_only_clients_with_a_token() {
     let mut cluster = TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap();
     let servers = servers(&cluster);
     let root = &add("", &servers, &["root", "--admin"]);
-    quorate_as(root, &servers, &["users", "remove", "anonymous"]).printed();
     let node = NodeId::try_from(2).unwrap();
     cluster.join(node).unwrap();
     let member = format!("2={}", cluster.peer_address(node).unwrap());

@@ -26,10 +26,6 @@ fn a_missing_permission_differs_from_a_missing_user_whatever_the_key_says() {
     let servers = servers(&cluster);
     let root = users::add("", &servers, &["root", "--admin"]);
     let app = users::add(&root, &servers, &["app", "--write", "a/"]);
-    assert_eq!(
-        users::ended(users::quorate_as(&root, &servers, &["users", "remove", "anonymous"])).0,
-        Some(0)
-    );
     let with = |token: &str| Client::builder().servers([&servers]).deadline(PATIENCE).token(token).connect();
     let (known, unknown) = (with(&app).unwrap(), with(&app.replacen("app", "other", 1)).unwrap());
     for key in ["b/1", "moved: ", "the token of user "] {

@@ -33,6 +33,11 @@ fn run(at: &[&TestCluster], line: &str) -> String {
     quorate(&all(at), &words(line)).printed()
 }
 
+/// Adds `root`, but leaves clients without a token their permissions.
+fn add_root(at: &TestCluster) {
+    _ = ["users add anonymous --admin", "users add root --admin"].map(|line| run(&[at], line));
+}
+
 /// Runs a command that must end with this code and these words, and must append nothing to the watched logs.
 fn changes_nothing(watched: &[&TestCluster], at: &[&TestCluster], line: &str, code: i32, said: &str) {
     let reports = || Vec::from_iter(watched.iter().map(|cluster| ask(cluster, Request::Report)));
@@ -254,7 +259,7 @@ fn a_dry_run_prints_the_plan_and_writes_nothing() {
 #[test]
 fn a_dry_run_of_users_or_members_checks_the_change_and_writes_nothing() {
     let ([first, second], plain) = (two_shards(), builder(3).start().unwrap());
-    _ = [&first, &plain].map(|cluster| run(&[cluster], "users add root --admin"));
+    _ = [&first, &plain].map(add_root);
     for (at, line, code, said) in [
         (&second, "users add app", 0, "would add user app\nwould do so in shards 1 and 2"),
         (&second, "users add root", 1, "already"),
@@ -276,7 +281,8 @@ fn a_dry_run_of_users_or_members_checks_the_change_and_writes_nothing() {
 #[test]
 fn a_removed_shard_is_no_source_of_users() {
     let [first, _second, third]: [_; 3] = builder(1).start_shards(3).unwrap().try_into().unwrap();
-    for line in ["users add root --admin", "users add eve", "shards remove 1", "shards remove 2"] {
+    add_root(&third);
+    for line in ["users add eve", "shards remove 1", "shards remove 2"] {
         run(&[&third], line);
     }
     _ = ["users remove eve", "users add app"].map(|line| run(&[&third], line));
@@ -294,7 +300,8 @@ fn a_removed_shard_is_no_source_of_users() {
 #[test]
 fn if_all_shards_are_lost_their_heirs_get_the_newer_users_of_a_removed_one() {
     let [first, removed] = two_shards();
-    _ = ["users add root --admin", "users add eve"].map(|line| run(&[&first], line));
+    add_root(&first);
+    run(&[&first], "users add eve");
     let saved = backup(&first);
     _ = ["users remove eve", "shards remove 2"].map(|line| run(&[&first], line));
     drop(first);
@@ -308,20 +315,21 @@ fn if_all_shards_are_lost_their_heirs_get_the_newer_users_of_a_removed_one() {
 #[test]
 fn a_cluster_that_has_lost_its_users_does_not_open_a_shard_by_adding_it() {
     let [first, removed] = two_shards();
-    _ = ["users add root --admin", "shards remove 2"].map(|line| run(&[&first], line));
+    add_root(&first);
+    run(&[&first], "shards remove 2");
     let open = restore_without_users(&backup(&first));
     drop(first);
     run(&[&open], "shards repair");
     let add = format!("shards add {}", servers(&removed));
     changes_nothing(&[&open, &removed], &[&open], &add, 1, "would be open to all");
-    _ = ["users add other --admin", &add].map(|line| run(&[&open], line));
+    _ = ["users add anonymous --admin", &add].map(|line| run(&[&open], line));
 }
 
 #[test]
 fn a_removal_that_has_missed_a_shard_is_shown_and_wins_also_from_a_backup() {
     for is_restored in [false, true] {
         let [mut first, mut second] = two_shards();
-        run(&[&first], "users add root --admin");
+        add_root(&first);
         let eve = &add("", &servers(&first), &["eve", "--write", ""]);
         second.stop(node(1)).unwrap();
         assert_eq!(quorate(&servers(&first), &words("users remove eve")).ended().status.code(), Some(5));
@@ -344,7 +352,6 @@ fn a_removal_that_has_missed_a_shard_is_shown_and_wins_also_from_a_backup() {
 fn a_backup_that_refuses_the_present_token_is_named_and_is_closed_after_a_restore_without_users() {
     let [first, second] = two_shards();
     let (at, old) = (&servers(&second), &add("", &servers(&first), &["root", "--admin"]));
-    quorate_as(old, at, &words("users remove anonymous")).printed();
     let saved = backup(&first);
     let root = &quorate_as(old, at, &words("users new-token root")).printed();
     quorate_as(root, at, &words("users new-token root --drop-old")).printed();
@@ -362,7 +369,6 @@ fn a_backup_that_refuses_the_present_token_is_named_and_is_closed_after_a_restor
 fn shards_without_a_common_token_are_shown_a_way_out() {
     let [first, mut second] = two_shards();
     let (at, old) = (&servers(&first), &add("", &servers(&first), &["root", "--admin"]));
-    quorate_as(old, at, &words("users remove anonymous")).printed();
     second.stop(node(1)).unwrap();
     let new = String::from_utf8(quorate_as(old, at, &words("users add new --admin")).ended().stdout).unwrap();
     assert_eq!(quorate_as(new.trim(), at, &words("users remove root")).ended().status.code(), Some(5));

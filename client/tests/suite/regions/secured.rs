@@ -36,7 +36,6 @@ impl Region {
         let cluster = builder(1).tls(certificates.path()).start().unwrap();
         let mut region = Self { cluster, directory, admin: String::new(), _certificates: certificates };
         region.admin = region.run("users add root --admin");
-        region.run("users remove anonymous");
         region.give("token", &region.admin);
         region
     }

@@ -47,7 +47,6 @@ impl<'a> Operator<'a> {
         shell.site.observe()?;
         let printed = shell.succeed(line("users add", "root --admin"))?.printed;
         shell.site.token = printed.lines().find(|line| line.starts_with("root.")).context("no token")?.into();
-        shell.succeed(line("users remove", "anonymous"))?;
         shell.succeed(line("users add", "user-0 --write=k"))?;
         shell.succeed(line("shards add", &addresses[1]))?;
         shell.succeed(line("shards rebalance", ""))?;

@@ -415,7 +415,7 @@ pub(super) enum Command {
     /// Print the users of the cluster, or change them
     ///
     /// In a cluster with users, a client needs an access token, and may only do what its user is allowed to do.
-    /// Without users, every client may do everything.
+    /// Without users, clients on 127.0.0.1 or with a certificate may do everything.
     ///
     /// In JSON, each user has `user`, the number of valid `tokens`, and `rights`, each with `right` (read, write,
     /// administer) and, for the first two, `prefix` or `prefix_hex`. `add` and `new-token` print `user` and

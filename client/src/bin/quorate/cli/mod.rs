@@ -138,9 +138,7 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
             Command::Regions { command } => {
                 regions::run(arguments, command.as_ref(), (&client, token.as_deref()), out).await?
             }
-            Command::Users(users) => {
-                users::run(&chosen, arguments.shard.is_some(), users, token.as_deref(), format, out).await?
-            }
+            Command::Users(users) => users::run(&chosen, arguments, users, token.as_deref(), out).await?,
             _ => run_with(&chosen, arguments, out).await?,
         }
         choice::spread_members(&chosen, command).await;

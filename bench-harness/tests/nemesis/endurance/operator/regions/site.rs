@@ -72,7 +72,6 @@ impl<'a> Site<'a> {
                     .open(file)?
                     .write_all(token.as_bytes())?;
             }
-            succeed(site.quorate(at, "users remove anonymous"))?;
             let application = site.connect(at)?;
             for number in 0..24 {
                 application

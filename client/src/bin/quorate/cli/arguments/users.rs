@@ -24,8 +24,8 @@ pub(in crate::cli) enum UsersChange {
     /// Add a user, and print its access token
     ///
     /// The token is printed only once, and the cluster keeps only its hash. The first user has to be an
-    /// administrator. It is added together with the user `anonymous`, which stands for all clients without a
-    /// token, and which keeps all permissions until you remove it.
+    /// administrator, and closes the cluster to all clients without a token. To give them time, begin with
+    /// `quorate users add anonymous --admin`, and remove that user when all have their tokens.
     Add {
         /// 1 to 64 letters, digits, `-`, `_` and `.`; or `anonymous` for clients without a token
         #[arg(value_parser = user_name)]
@@ -77,13 +77,13 @@ pub(in crate::cli) enum UsersChange {
     },
     /// Remove a user; its clients lose its permissions at once
     ///
-    /// In a cluster without users, every client has all permissions. So the last user is removed only with
-    /// `--open-cluster`, unless it is `anonymous`.
+    /// In a cluster without users, no client needs a token. So the last user is removed only with `--open-cluster`,
+    /// unless it is `anonymous`. Removing `anonymous` also succeeds if there is no such user.
     Remove {
         /// The name of the user
         #[arg(value_parser = user_name)]
         name: String,
-        /// Remove the user even if it is the last one, so that every client has all permissions
+        /// Remove the user even if it is the last one, so that no client needs a token
         #[arg(long)]
         open_cluster: bool,
     },

@@ -18,6 +18,9 @@ use super::super::token::MISPLACED;
 /// How many times a change is tried if other commands change the same user.
 const TRIES_MAX: u32 = 5;
 
+pub(super) const NO_USERS: &str =
+    "there are no users, so every client that the nodes let in has all permissions";
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct NamedUser {
     pub(super) name: String,
@@ -139,20 +142,19 @@ async fn add(
                 "there is a user \"{name}\" already: change it with 'quorate users allow' or 'new-token'"
             ));
         }
-        let is_first = users.is_empty();
-        if is_first && !user.administers() {
+        if users.is_empty() && !user.administers() {
             return refused("the first user has to be an administrator: add --admin");
         }
-        let mut records = vec![(key_of(name), user.to_value())];
-        if is_first && name != ANONYMOUS {
-            let everything = User { tokens: Vec::new(), rights: vec![Right::Administer] };
-            records.push((key_of(ANONYMOUS), everything.to_value()));
+        if users.is_empty() && token.is_none() && name != ANONYMOUS {
+            return refused(
+                "the first user needs a token, because certificates expire: leave out --no-token",
+            );
         }
-        let sets = records.iter().map(|(key, value)| client.set(key, value));
-        if is_dry || client.batch_of(sets).if_absent().await.map_err(failure)?.is_ok() {
-            if records.len() > 1 && !is_dry {
-                say("clients without a token still have all permissions");
-                say("when all clients have a token, run 'quorate --token-file FILE users remove anonymous'");
+        if is_dry || client.set(key_of(name), user.to_value()).if_absent().await.map_err(failure)?.is_ok() {
+            if name == ANONYMOUS && !is_dry {
+                say(
+                    "every client that reaches a node has these permissions until 'quorate users remove anonymous'",
+                );
             }
             return Ok(Changed::Token { name: name.into(), token: token.map(String::from) });
         }
@@ -165,19 +167,26 @@ async fn remove(client: &Client, name: &str, may_open: bool, is_dry: bool) -> Re
     for _ in 0..TRIES_MAX {
         let (users, key) = (records(client).await?, key_of(name));
         if !users.iter().any(|user| user.key == key) {
-            return Err(unknown_user_failure(name));
+            if name != ANONYMOUS {
+                return Err(unknown_user_failure(name));
+            }
+            // Whoever removes this user wants a closed cluster.
+            if users.is_empty() {
+                say(NO_USERS);
+            }
+            return Ok(Changed::Removed(name.into()));
         }
         let other = users.iter().find(|user| user.key != key);
         // If `anonymous` is the last user, it is the administrator.
         if other.is_none() && !may_open && name != ANONYMOUS {
             return refused(format!(
-                "\"{name}\" is the last user, and without users every client has all permissions: to replace its token, \
-                 use 'quorate users new-token {name}'; to let every client in, add --open-cluster"
+                "\"{name}\" is the last user, and without users no client needs a token: to replace its token, use \
+                 'quorate users new-token {name}'; to do without users, add --open-cluster"
             ));
         }
         if is_dry || delete(client, &key, other).await.map_err(failure)? {
             if other.is_none() && !is_dry {
-                say("there are no users any more, so every client has all permissions");
+                say(NO_USERS);
             }
             return Ok(Changed::Removed(name.into()));
         }

@@ -4,11 +4,12 @@
 //! user should know goes to standard error.
 
 mod changes;
+mod first;
 mod output;
 mod shards;
 mod token_file;
 
-use std::io::Write;
+use std::io::{self, Write};
 
 use quorate_client::Client;
 use quorate_protocol::user::name_in_token;
@@ -16,38 +17,81 @@ use quorate_protocol::user::name_in_token;
 use self::changes::Changed;
 use self::shards::Shards;
 use self::token_file::TokenFile;
-use super::arguments::{Format, UsersArguments, UsersChange};
-use super::exit::{Exit, Failure, printed};
+use super::arguments::{Arguments, Format, UsersArguments, UsersChange};
+use super::exit::{Exit, Failure, printed, say};
 use super::output::planned;
 use super::signals::unless_interrupted;
+use super::{builder, session};
 
 /// Advice for the user if the outcome of a change is unknown.
 const LOOK: &str = "`quorate users` shows whether it was made; if a token should have been printed, and \
                     was not, make one with `quorate users new-token NAME`";
 
-/// Prints the users, or changes them. `is_chosen` says that `client` is that of the shard in `--shard`.
+/// Prints the users, or changes them. With `--shard`, `client` is that of the shard.
 pub(super) async fn run(
     client: &Client,
-    is_chosen: bool,
-    arguments: &UsersArguments,
+    arguments: &Arguments,
+    users: &UsersArguments,
     token: Option<&str>,
-    format: Format,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let find_shards = async || if is_chosen { Ok(None) } else { Shards::find(client).await };
-    let Some(change) = &arguments.change else {
-        let newest = find_shards().await?.map_or_else(|| client.clone(), |shards| shards.newest());
+    let format = arguments.format;
+    let Some(change) = &users.change else {
+        let shards = if arguments.shard.is_some() { None } else { Shards::find(client).await? };
+        let newest = shards.map_or_else(|| client.clone(), |shards| shards.newest());
         return Ok(output::users(out, format, &changes::all(&newest).await?)?);
     };
     let new_token = changes::token_for(change)?;
-    let file = TokenFile::of(change, new_token.as_deref())?.filter(|_| !arguments.dry_run);
-    let look = file.as_ref().map_or(LOOK.into(), TokenFile::advice);
-    let shards = find_shards().await?;
+    let file = TokenFile::of(change, new_token.as_deref())?;
+    let order = Order { change, new_token: new_token.as_deref(), file, is_dry: users.dry_run, format };
+    let shards = Shards::find(client).await?;
+    if new_token.is_none() || !first::is_added_by(change, client, shards.as_ref()).await? {
+        return carry_out(&order, client, shards, token, out).await;
+    }
+
+    // A cluster without users takes any token. With the new one, this command is still let in after the change.
+    let client = builder(arguments, order.new_token).servers(&arguments.servers).connect()?;
+    let shards = Shards::find(&client).await?;
+    let done = if order.is_dry || order.file.is_some() {
+        carry_out(&order, &client, shards, order.new_token, out).await
+    } else {
+        let lowest =
+            shards.as_ref().map(Shards::first).transpose()?.map_or(client.clone(), |lowest| lowest.1);
+        first::print_token(&changes::make(&lowest, change, order.new_token, true).await?, format, out)?;
+        carry_out(&order, &client, shards, order.new_token, &mut io::sink()).await
+    };
+    session::close(&client).await;
+    if done.is_ok() && !order.is_dry {
+        say("the cluster now refuses clients without a token: set QUORATE_TOKEN, or add --token-file FILE");
+    }
+    done
+}
+
+/// A change, as the command line has asked for it.
+struct Order<'a> {
+    change: &'a UsersChange,
+    new_token: Option<&'a str>,
+    file: Option<TokenFile<'a>>,
+    is_dry: bool,
+    format: Format,
+}
+
+/// Makes a change in all shards, and prints its result. `token` is that of `client`.
+async fn carry_out(
+    order: &Order<'_>,
+    client: &Client,
+    shards: Option<Shards<'_>>,
+    token: Option<&str>,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
+    let Order { change, new_token, is_dry, format, .. } = *order;
+    let file = if is_dry { None } else { order.file.as_ref() };
+    let look = file.map_or(LOOK.into(), TokenFile::advice);
     let first = shards.as_ref().map(Shards::first).transpose()?;
     let make = async || {
         let client = first.as_ref().map_or(client, |(_, first)| first);
-        let making = changes::make(client, change, new_token.as_deref(), arguments.dry_run);
-        let made = match &file {
+        let making = changes::make(client, change, new_token, is_dry);
+        let made = match file {
             Some(file) => file.save_before(making).await,
             None => making.await,
         };
@@ -61,7 +105,7 @@ pub(super) async fn run(
             (made, _) => made,
         }
     };
-    if arguments.dry_run {
+    if is_dry {
         let mut steps = vec![output::step(change, &make().await?)];
         steps.extend(shards.iter().flat_map(Shards::steps));
         return Ok(planned(out, format, &steps)?);

@@ -10,15 +10,14 @@ use super::super::arguments::{Format, UsersChange};
 use super::super::lines::insert_bytes;
 use super::super::output::table;
 use super::super::safety::count;
-use super::changes::{Changed, NamedUser};
+use super::changes::{Changed, NO_USERS, NamedUser};
 
 pub(super) fn users(out: &mut impl Write, format: Format, users: &[NamedUser]) -> io::Result<()> {
     match format {
         Format::Json => users.iter().try_for_each(|user| writeln!(out, "{}", json_of(user))),
-        Format::Text if users.is_empty() => writeln!(
-            out,
-            "there are no users, so every client has all permissions;\n'quorate users add NAME --admin' adds the first"
-        ),
+        Format::Text if users.is_empty() => {
+            writeln!(out, "{NO_USERS};\n'quorate users add NAME --admin' adds the first")
+        }
         Format::Text => {
             let mut table = table(["user", "tokens", "may"]);
             for NamedUser { name, user } in users {
