@@ -37,6 +37,7 @@ fn reports_and_plans_of_each_release_open_whole() {
         ("0.1.4", "n = 3"),
         ("0.1.5", "n = 3"),
         ("0.1.6", "n = 3"),
+        ("0.1.7", "n = 3"),
     ] {
         let stored = releases.join(release);
         let output = tempfile::tempdir().unwrap();
@@ -62,7 +63,7 @@ fn reports_and_plans_of_each_release_open_whole() {
     assert_eq!(changed, std::fs::read_to_string(corrected).unwrap());
 }
 
-/// The flags of each command up to release 0.1.6.
+/// The flags of each command up to release 0.1.7.
 const FLAGS: [(&str, &str); 11] = [
     (
         "",

@@ -386,7 +386,7 @@ fn a_load_is_described_as_before() {
     }
 }
 
-/// The flags of each command up to release 0.1.6, beside those that every command takes.
+/// The flags of each command up to release 0.1.7, beside those that every command takes.
 const FLAGS: [(&str, &str); 25] = [
     ("", "read version"),
     ("set", "acks if-absent if-present if-revision if-value keep-ttl progress ttl"),

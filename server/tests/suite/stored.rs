@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 /// Each release, and the revision of the key `counter` in the cluster of three nodes whose data this release
 /// has written.
-const RELEASES: [(&str, u64); 7] = [
+const RELEASES: [(&str, u64); 8] = [
     ("0.1.0", 83),
     ("0.1.1", 83),
     ("0.1.2", 83),
@@ -24,6 +24,7 @@ const RELEASES: [(&str, u64); 7] = [
     ("0.1.4", 464),
     ("0.1.5", 474),
     ("0.1.6", 474),
+    ("0.1.7", 474),
 ];
 
 /// Keys with their values.
@@ -62,6 +63,12 @@ fn numbered(prefix: &str, last: u8) -> Contents {
 fn imported() -> Contents {
     let value = |key: usize| format!("value {key} of round 2 {}", "abcdefghij".repeat(key % 7));
     (0..6000).map(|key| (format!("key/{key:05}").into(), value(key).into())).collect()
+}
+
+/// The first keys `key/…`, with the values that they were first given.
+fn first_round(keys: usize) -> Contents {
+    let value = |key: usize| format!("value {key} of round 0 {}", "abcdefghij".repeat(key % 7));
+    (0..keys).map(|key| (format!("key/{key:05}").into(), value(key).into())).collect()
 }
 
 /// The keys and values in the stored cluster of three nodes, and also in the stored backup.
@@ -184,11 +191,33 @@ fn a_backup_is_restored_whole() {
 }
 
 #[test]
-fn a_backup_in_an_archive_is_restored_whole() {
+fn a_backup_in_a_tar_file_is_restored_whole() {
     for (release, _) in &RELEASES[4..] {
         let stored = unpack(release);
         run(command(PROGRAM).args(["restore", "backup.tar", "--data", "new"]).current_dir(stored.path()));
         assert_goes_on(stored.path(), "new", kept());
+    }
+}
+
+#[test]
+fn an_archive_is_restored_to_its_end_to_an_index_and_to_a_time() {
+    let mut before_delete = first_round(500);
+    before_delete.insert("first".into(), "1".into());
+    let mut at_end = before_delete.clone();
+    at_end.retain(|key, _| !key.starts_with(b"key/001"));
+    at_end.insert("last".into(), "1".into());
+    for (release, _) in &RELEASES[7..] {
+        let stored = unpack(release);
+        let tool = |arguments: &[&str]| run(command(PROGRAM).args(arguments).current_dir(stored.path()));
+        tool(&["check", "archive"]);
+        tool(&["restore", "archive", "--data", "end"]);
+        assert_goes_on(stored.path(), "end", at_end.clone());
+        let moment = fs::read_to_string(stored.path().join("archive.moment")).unwrap();
+        let (index, time) = moment.trim().split_once(' ').unwrap();
+        for (data, before) in [("index", index), ("time", time)] {
+            tool(&["restore", "archive", "--before", before, "--data", data]);
+            assert_goes_on(stored.path(), data, before_delete.clone());
+        }
     }
 }
 
@@ -283,9 +312,7 @@ fn each_node_of_a_cluster_that_has_grown_keeps_its_keys_and_users() {
 fn shards_keep_their_keys_deadlines_and_kinds_and_can_move_them() {
     for (release, _) in &RELEASES[2..] {
         let stored = unpack(release);
-        let value = |key: usize| format!("value {key} of round 0 {}", "abcdefghij".repeat(key % 7));
-        let mut expected: Contents =
-            (0..2000).map(|key| (format!("key/{key:05}").into(), value(key).into())).collect();
+        let mut expected = first_round(2000);
         expected.insert("lasting".into(), "1".into());
         expected.insert("user:7".into(), "\x01\x04name\x03ann\x04city\x07Zürich".into());
         if *release != "0.1.2" {
@@ -363,11 +390,11 @@ const FLAGS: [(&str, &str); 8] = [
          watch-history-mib shard unfinished-mib stand-in started-file",
     ),
     ("local", "data port quorum regions replicas shards"),
-    ("check", "format"),
+    ("check", "format max-lag"),
     ("dump", "batches checkpoint from full to"),
     ("export", "before database escaped slots"),
-    ("backup", "every history keep once"),
-    ("restore", "dry-run in-place without-users"),
+    ("backup", "every follow history keep once"),
+    ("restore", "before dry-run in-place without-users"),
     ("recover", "as-single confirm despite-damage in-place output"),
 ];
 
