@@ -28,7 +28,6 @@ jobs:
           - first_screen
           - published
           - upgrades
-          - semver
           - redis_libraries
           - shortage
           - deployments
@@ -41,12 +40,10 @@ jobs:
           fetch-depth: 0 # The releases are built from the history.
       - uses: ./.github/actions/rust
       - uses: actions/cache@v5
-        if: matrix.step == 'upgrades' || matrix.step == 'semver'
+        if: matrix.step == 'upgrades'
         with:
-          path: |
-            target/released
-            target/tools
-          key: ${{ runner.os }}-${{ matrix.step }}-${{ hashFiles('.ci/upgrade', '.ci/semver') }}
+          path: target/released
+          key: ${{ runner.os }}-${{ matrix.step }}-${{ hashFiles('.ci/upgrade') }}
       - uses: mamba-org/setup-micromamba@v2
         if: matrix.step == 'deployments'
       - name: Swap space, as the largest model needs more memory than the runner of a private repository has

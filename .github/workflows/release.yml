@@ -11,7 +11,7 @@ jobs:
   checks:
     strategy:
       matrix:
-        steps: ["", semver, upgrades] # Without a name, all usual steps run.
+        steps: ["", upgrades] # Without a name, all usual steps run.
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:

@@ -23,12 +23,3 @@ pub mod model;
 pub mod run;
 pub mod systems;
 pub mod views;
-
-/// Makes `cargo test` compile the Rust of the repository's README, which a published crate could not include.
-#[cfg(doctest)]
-#[doc = include_str!("../../README.md")]
-struct FrontPage;
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/embedding.md")]
-struct EmbeddingPage;

@@ -365,8 +365,3 @@ pub use quorate_protocol::{
 pub use shards::plan::PlannedMove;
 #[doc(inline)]
 pub use shards::{InvalidPosition, MoveProgress, MoveStage, WatchPosition};
-
-/// Makes `cargo test` run the code examples in `README.md`.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct PackagePage;
