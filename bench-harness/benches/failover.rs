@@ -13,6 +13,7 @@ use std::cell::{LazyCell, RefCell};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use bench_harness::systems::directories::on_disk;
 use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
 use criterion::measurement::WallTime;
 use criterion::{BenchmarkGroup, Criterion, SamplingMode, criterion_group, criterion_main};
@@ -58,7 +59,7 @@ struct Running {
 
 impl Running {
     fn start(quorum: u8) -> Self {
-        let directory = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let directory = TempDir::new_in(on_disk(env!("CARGO_TARGET_TMPDIR")).unwrap()).unwrap();
         let mut cluster = Cluster::start(Settings {
             program: Program::harness(env!("CARGO_BIN_EXE_bench-harness")),
             quorums: Quorums::new(REPLICAS, quorum).unwrap(),

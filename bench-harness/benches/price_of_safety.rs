@@ -10,6 +10,7 @@ use std::hint::black_box;
 use std::sync::Arc;
 use std::time::Instant;
 
+use bench_harness::systems::directories::on_disk;
 use criterion::measurement::WallTime;
 use criterion::{Bencher, BenchmarkGroup, Criterion, Throughput, criterion_group, criterion_main};
 use quorate_client::load::{self, Key, KeyPrefix};
@@ -52,7 +53,7 @@ impl Storage {
     }
 
     fn with_log(durability: Durability) -> Self {
-        let directory = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let directory = TempDir::new_in(on_disk(env!("CARGO_TARGET_TMPDIR")).unwrap()).unwrap();
         let settings = LogSettings { durability, ..LogSettings::default() };
         let (mut log, _) = Log::open(Arc::new(RealDisk), directory.path().to_owned(), settings, 0).unwrap();
         log.start_background().unwrap();

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bench_harness::systems::directories::on_disk;
 use criterion::{Criterion, criterion_group, criterion_main};
 use quorate_client::load::{self, KeyPrefix};
 use quorate_protocol::entry::{self, Payload};
@@ -40,7 +41,7 @@ struct Directory {
 
 impl Directory {
     fn new() -> Self {
-        let temporary = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let temporary = TempDir::new_in(on_disk(env!("CARGO_TARGET_TMPDIR")).unwrap()).unwrap();
         let mut new = Self {
             disk: Arc::new(RealDisk),
             path: temporary.path().join("data"),

@@ -1,7 +1,7 @@
 //! A cluster inside this process, and the calls that are timed against it.
 //!
-//! Each replica runs in its own thread, with its own loopback sockets and its own data directory in the build
-//! directory. Unlike processes, all these threads share one reactor and pass its events to each other. So
+//! Each replica runs in its own thread, with its own loopback sockets and its own data directory on a disk.
+//! Unlike processes, all these threads share one reactor and pass its events to each other. So
 //! these benchmarks show the effect of code changes, but not the performance of a cluster of processes. The
 //! harness measures that.
 
@@ -9,6 +9,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use bench_harness::systems::directories::on_disk;
 use quorate_client::Client;
 use quorate_protocol::Durability;
 use quorate_server::server::ServerSettings;
@@ -21,7 +22,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Starts a cluster, and waits until all nodes follow a leader.
 pub(crate) fn start(replicas: u8, quorum: u8, durability: Durability) -> TestCluster {
     let builder = TestCluster::builder(replicas, quorum).durability(durability).patience(START_TIMEOUT);
-    let cluster = builder.inside(env!("CARGO_TARGET_TMPDIR")).start_with(|server| {
+    let cluster = builder.inside(on_disk(env!("CARGO_TARGET_TMPDIR")).unwrap()).start_with(|server| {
         // Nodes of tests have small segments and never poll. Benchmarks need the defaults of a real server.
         let real = ServerSettings::new(server.identity.clone(), server.node.nodes, server.data.clone());
         server.segment_bytes = real.segment_bytes;

@@ -151,7 +151,10 @@ fn run_or_print(plan: Plan, dry_run: bool, output_options: &OutputOptions) -> Re
 
 fn print_plan(plan: &Plan, output_options: &OutputOptions) -> Result<(), Failure> {
     fail_if::check_plan(&output_options.fail_if, plan)?;
-    output_options.data_dirs(plan)?;
+    // The plan may be for another machine, so the disks of this one do not matter.
+    if !output_options.data_dir.is_empty() {
+        output_options.data_dirs(plan)?;
+    }
     print(plan.json())
 }
 

@@ -3,13 +3,30 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::{env, fs, io};
 
 use anyhow::Context;
+use quorate_server::machine::{Mount, is_in_memory};
 use tempfile::TempDir;
 
 use crate::model::grouping::group_by;
 use crate::model::units::{counted, listed, show_bytes};
+
+/// The directory for temporary files that outlive a restart, and so are on a disk on nearly every system.
+const LASTING_TEMP_DIR: &str = "/var/tmp";
+
+/// The `preferred` directory, or `/var/tmp` if that is in memory. The error says that both are.
+pub fn on_disk(preferred: impl AsRef<Path>) -> Result<PathBuf, String> {
+    first_on_disk([preferred.as_ref(), Path::new(LASTING_TEMP_DIR)])
+}
+
+fn first_on_disk(candidates: [&Path; 2]) -> Result<PathBuf, String> {
+    let is_on_disk = |path: &&Path| Mount::at(path).is_none_or(|mount| !is_in_memory(&mount.file_system));
+    candidates.into_iter().find(is_on_disk).map(Path::to_owned).ok_or_else(|| {
+        let [first, second] = candidates.map(Path::display);
+        format!("{first} and {second} are in memory, where a sync costs nothing")
+    })
+}
 
 /// The directories in which the nodes of a run keep their data: one that all share, or one for each node. Nodes are
 /// numbered from 1, through all shards or sites.
@@ -26,11 +43,14 @@ impl DataDirs {
     }
 
     /// The values of `--data-dir` for clusters of which the largest has `nodes` nodes. Without a value, all nodes
-    /// share the system's temporary directory. The error tells the user what to do.
+    /// share a temporary directory [on a disk](on_disk). The error tells the user what to do.
     pub fn new(paths: &[PathBuf], nodes: u64) -> Result<Self, String> {
         let given = paths.len() as u64;
         match (given, nodes) {
-            (0, _) => Ok(Self::shared(std::env::temp_dir())),
+            (0, 0) => Ok(Self::shared(env::temp_dir())),
+            (0, _) => on_disk(env::temp_dir())
+                .map(Self::shared)
+                .map_err(|why| format!("{why}: give a --data-dir on the disk to be measured")),
             _ if given == 1 || given == nodes => Ok(Self { paths: paths.to_vec() }),
             (_, 0) => Err("--data-dir has no effect, as the harness starts no node: leave it out".to_owned()),
             _ => Err(format!(
@@ -217,6 +237,17 @@ mod tests {
         assert_eq!(check_free_bytes(3 * FREE_BYTES_PER_NODE - 1, 3), Err(3 * FREE_BYTES_PER_NODE));
         // The free space of a missing directory is unknown.
         DataDirs::shared("/no/such/directory").check_space(3).unwrap();
+    }
+
+    #[test]
+    fn the_first_place_on_a_disk_is_taken_and_memory_never() {
+        let [memory, missing, disk] = ["/dev/shm", "/dev/shm/missing", LASTING_TEMP_DIR].map(Path::new);
+        assert_eq!(first_on_disk([missing, disk]).unwrap(), disk);
+        assert_eq!(first_on_disk([&disk.join("own"), disk]).unwrap(), disk.join("own"));
+        assert_eq!(
+            first_on_disk([memory, missing]).unwrap_err(),
+            "/dev/shm and /dev/shm/missing are in memory, where a sync costs nothing"
+        );
     }
 
     fn each_in(parent: &Path, names: &[&str]) -> DataDirs {

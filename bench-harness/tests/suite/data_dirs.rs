@@ -1,8 +1,9 @@
-//! Runs in which each node has a `--data-dir` of its own, and which directories a resumed report uses.
+//! Runs in which each node has a `--data-dir` of its own, and which directories a run without one, or a resumed
+//! report, uses.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use bench_harness::model::plan::{PeerKind, Plan, ReplicationModel, System};
 use bench_harness::model::report::{Report, State};
@@ -10,7 +11,7 @@ use quorate_protocol::Durability;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::support::{PROGRAM, said, saved, signal, text, wait_for_progress};
+use crate::support::{PROGRAM, said, saved, side_by_side, signal, text, wait_for_progress};
 
 /// The directories `disk-1`, `disk-2` and so on. Each has a file of the user, where a node might put its data.
 struct Disks {
@@ -77,6 +78,46 @@ fn data_in(directory: &Path) -> Vec<String> {
 }
 
 const ENDLESS: &str = "--duration 1h --warmup 0s --rate 100 --clients 2 --keys 100";
+
+/// Runs the harness in `directory`, with this temporary directory.
+fn with_temp_dir(temp_dir: &Path, directory: &Path, arguments: &str) -> Output {
+    let mut command = Command::new(PROGRAM);
+    command.args(arguments.split_whitespace()).current_dir(directory).env("TMPDIR", temp_dir);
+    command.output().unwrap()
+}
+
+const BRIEF: &str = "--replicas 1 --clients 1 --duration 100ms --warmup 0s --timeout 60s --output out";
+
+#[test]
+fn the_data_is_on_a_disk_unless_the_harness_is_told_otherwise() {
+    let variants =
+        [("/dev/shm", "", Some("/var/tmp")), ("/var/tmp", "", None), ("/dev/shm", "--data-dir .", None)];
+    side_by_side(variants, |(parent, option, elsewhere)| {
+        let own = tempfile::tempdir_in(parent).unwrap();
+        let output = with_temp_dir(own.path(), own.path(), &format!("{BRIEF} {option}"));
+        assert!(output.status.success(), "{}", said(&output));
+        let disk = saved(own.path()).environment.disks().remove(0);
+        let expected = elsewhere.map_or(own.path(), Path::new).canonicalize().unwrap();
+        assert_eq!((Path::new(&disk.data_dir), disk.is_in_memory()), (&*expected, !option.is_empty()));
+        assert_eq!(fs::read_dir(&own).unwrap().count(), 1, "only the report is left");
+    });
+}
+
+#[test]
+fn a_prediction_measures_the_syncs_of_a_disk() {
+    let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+    let said = said(&with_temp_dir(memory.path(), memory.path(), "predict"));
+    assert!(said.contains("/var/tmp takes") && !said.contains("in memory"), "{said}");
+}
+
+#[test]
+fn a_default_directory_that_cannot_be_written_is_refused_before_a_report_is_begun() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = tempfile::NamedTempFile::new_in("/var/tmp").unwrap();
+    let output = with_temp_dir(&file.path().join("inside"), directory.path(), BRIEF);
+    assert!(output.status.code() == Some(2) && said(&output).contains("--data-dir"), "{}", said(&output));
+    assert_eq!(fs::read_dir(&directory).unwrap().count(), 0);
+}
 
 #[test]
 fn a_wrong_number_of_directories_is_refused_before_anything_is_written() {
@@ -183,7 +224,7 @@ fn interrupt(disks: &Disks, arguments: &str) -> String {
 fn shell(disks: &Disks, line: &str) -> Command {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", line]).current_dir(&disks.directory);
-    shell.env("PATH", Path::new(PROGRAM).parent().unwrap()).env("TMPDIR", "/dev/null/none");
+    shell.env("PATH", Path::new(PROGRAM).parent().unwrap()).env("TMPDIR", "/proc/none");
     shell
 }
 

@@ -158,7 +158,7 @@ pub struct Builds {
     pub output: Option<PathBuf>,
 
     /// Where the nodes keep their data; give it once for all nodes, or once for each node [default: the
-    /// system's temporary directory]
+    /// temporary directory, or /var/tmp if that is in memory]
     #[arg(long, value_name = "DIR", help_heading = "Builds")]
     pub data_dir: Vec<PathBuf>,
 

@@ -51,7 +51,7 @@ pub struct Predict {
     pub from: Option<PathBuf>,
 
     /// Where to measure how long a sync takes; choose a directory on a disk like that of the nodes, or give it
-    /// once for each node [default: the system's temporary directory]
+    /// once for each node [default: the temporary directory, or /var/tmp if that is in memory]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Vec<PathBuf>,
 
