@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::judged;
 use super::names::settings_of;
 use super::outages::Outages;
 use super::question::Question;
@@ -437,7 +438,7 @@ impl<'a> Quorum<'a> {
         });
         let worse = if limit.figure.better() == Better::Lower { f64::max } else { f64::min };
         let is_bounded = !limit.is_of_faults() || self.settings.node_losses(self.settings.quorum) > 0;
-        rows.filter_map(|row| row.judged(limit)).reduce(worse).filter(|_| is_bounded)
+        rows.filter_map(|row| judged::value(row, limit)).reduce(worse).filter(|_| is_bounded)
     }
 
     /// How long writes stopped when the leader was paused, or else when it failed in another way.

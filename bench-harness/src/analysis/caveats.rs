@@ -1,7 +1,7 @@
 //! Finds what may have distorted the figures.
 
-use super::answer;
 use super::rows::Row;
+use super::{answer, judged};
 use crate::model::figures::{Limit, READ_P99, WRITE_P99};
 use crate::model::report::{Disk, Report};
 
@@ -31,8 +31,6 @@ pub(crate) enum Caveat<'a> {
         runs: usize,
     },
     TooFewCalls(&'a Limit),
-    /// The median run meets a limit, but all calls together do not.
-    HiddenTail(&'a Limit),
 }
 
 /// The caveats of a report, with at most `noise_max` of those that a quiet machine would remove.
@@ -44,7 +42,8 @@ pub(crate) fn of(report: &Report, noise_max: usize) -> Vec<Caveat<'_>> {
     let mut caveats: Vec<_> = of_build(report).into_iter().chain(in_memory(&disks)).collect();
     caveats.extend(of_noise(&rows, &disks).into_iter().flatten().take(noise_max));
     let limits = report.plan.slo.iter().flat_map(|goal| &goal.0);
-    caveats.extend(limits.filter_map(|limit| of_limit(limit, &rows)));
+    let lacks_calls = |limit: &&Limit| rows.iter().any(|row| judged::lacks_calls(row, limit));
+    caveats.extend(limits.filter(lacks_calls).map(Caveat::TooFewCalls));
     caveats
 }
 
@@ -81,14 +80,4 @@ fn of_noise<'a>(rows: &[Row<'_>], disks: &[Disk]) -> [Option<Caveat<'a>>; 4] {
         disks.iter().any(|disk| !disk.fsync.settled).then_some(Caveat::RestlessDisk),
         (late_runs > 0).then(|| Caveat::LateCalls { late_runs, runs: runs().count() }),
     ]
-}
-
-fn of_limit<'a>(limit: &'a Limit, rows: &[Row<'_>]) -> Option<Caveat<'a>> {
-    if rows.iter().flat_map(|row| &row.runs).any(|run| limit.lacks_calls(run)) {
-        return Some(Caveat::TooFewCalls(limit));
-    }
-    let is_hidden = |row: &Row<'_>| {
-        row.figure(&limit.figure) > Some(limit.value) && row.judged(limit) <= Some(limit.value)
-    };
-    (limit.figure.is_tail() && rows.iter().any(is_hidden)).then_some(Caveat::HiddenTail(limit))
 }

@@ -1,13 +1,7 @@
 //! Conditions under which a measurement counts as failed, such as `p99>5ms`, so that scripts need not read
 //! the report.
 //!
-//! Each case is checked by itself: the median of its repeats is compared with the limit. There are three
-//! exceptions, in which a median would hide one bad run. Failed calls are added up over all repeats, and lost writes
-//! are those of the worst one. And if calls never resumed or recovered in one run, the case exceeds every limit on
-//! that time.
-//!
-//! The table has the tails of all runs together, and the worst effect of a fault. A condition such as `table:p99>5ms`
-//! judges that figure instead. The verdict of any other condition shows it if it is worse, or has the other result.
+//! Each case is checked by itself, with the figure that the table shows for it.
 //!
 //! A search for the highest rate (--slo) also tries rates that are too high. So only the rate that the search
 //! finds is checked.
@@ -16,15 +10,15 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
-use super::names;
 use super::rows::Row;
+use super::{judged, names};
 use crate::model::failure::Failure;
-use crate::model::figures::{Limit, STOPPED, WRITE_P99_9};
+use crate::model::figures::{LOST_WRITES, Limit, STOPPED};
 use crate::model::grouping::group_by;
 use crate::model::plan::{Arrivals, Case, Outage, Plan};
 use crate::model::report::{ConditionVerdict, Report, Run};
 
-/// Begins a condition that judges the figure of the table.
+/// Conditions in the reports of release 0.1.7 may begin with this.
 const TABLE_PREFIX: &str = "table:";
 
 /// A condition under which a measurement counts as failed.
@@ -33,8 +27,6 @@ pub struct Condition {
     /// The figure and its limit.
     pub limit: Limit,
     bound: Bound,
-    /// Whether the figure of the table is judged, instead of the median run.
-    is_of_table: bool,
     /// The condition as it was typed.
     text: String,
 }
@@ -66,7 +58,7 @@ pub fn check_plan(conditions: &[Condition], plan: &Plan) -> Result<(), Failure> 
 }
 
 /// Checks every case. Fails if a condition is true, or if what it limits was not measured. The error names
-/// the cases. Otherwise returns a line for each limit that a case passes although the report has a value beyond it.
+/// the cases. Otherwise returns a line for each limit on the lag that was broken only before an election.
 /// The report gets the verdicts.
 pub fn check(conditions: &[Condition], report: &mut Report) -> Result<Vec<String>, Failure> {
     if conditions.is_empty() {
@@ -95,8 +87,12 @@ pub fn check(conditions: &[Condition], report: &mut Report) -> Result<Vec<String
             });
             if condition.is_true(value) {
                 failures.push(format!("{condition}: {} with {name}", limit.show(value)));
-            } else if let Some(reason) = condition.why_passed(&runs) {
-                notes.push(format!("{condition} passes at {} with {name}: {reason}", limit.show(value)));
+            } else if let Some(lag) = condition.broken_before_election(&runs) {
+                let [value, lag] = [value, lag].map(|us| limit.show(us));
+                notes.push(format!(
+                    "{condition} passes at {value} with {name}: the lag reached {lag}, but counts only since the \
+                     last election"
+                ));
             }
         }
     }
@@ -107,15 +103,11 @@ pub fn check(conditions: &[Condition], report: &mut Report) -> Result<Vec<String
 /// A sentence for each condition of a report, with its verdict and the value of its worst case.
 pub fn verdicts(report: &Report) -> Vec<String> {
     let sentence = |verdicts: Vec<&ConditionVerdict>| {
-        let condition: Condition = verdicts[0].condition.parse().ok()?;
+        let text = &verdicts[0].condition;
+        let condition: Condition = text.strip_prefix(TABLE_PREFIX).unwrap_or(text).parse().ok()?;
         let value = |verdict: &ConditionVerdict| verdict.value.unwrap_or(f64::INFINITY);
         let worst = verdicts.iter().max_by(|one, other| condition.compare(value(one), value(other)))?;
         let mut details = vec![condition.limit.show(value(worst))];
-        // The table has the tail of all calls, which can be another number.
-        let has_repeats = report.repeats_of(worst.case_number).count() > 1;
-        if condition.limit.figure.is_tail() && has_repeats && !condition.is_of_table {
-            details.push("in the median run".to_owned());
-        }
         // The table has a line for every n.
         if let Some(case) = report.plan.cases.get(worst.case_number).filter(|case| case.receipts) {
             details.push(format!("at the cluster's n = {}", case.quorum));
@@ -124,8 +116,8 @@ pub fn verdicts(report: &Report) -> Vec<String> {
             details.push(format!("(worst: {})", names::of_cases(&report.plan).get(worst.case_number)?));
         }
         let verdict = if worst.failed { "FAILED" } else { "passed" };
-        let remark = condition.table_remark(value(worst), report).unwrap_or_default();
-        Some(format!("--fail-if '{condition}' {verdict}: {}.{remark}", details.join(" ")))
+        let remark = condition.correction(worst.failed, report).unwrap_or_default();
+        Some(format!("--fail-if '{text}' {verdict}: {}.{remark}", details.join(" ")))
     };
     let by_condition = group_by(&report.conditions, |one, other| one.condition == other.condition);
     by_condition.into_iter().filter_map(sentence).collect()
@@ -163,15 +155,13 @@ fn name(case: &Case, cases: &[Case]) -> String {
 impl Condition {
     /// The value that is judged in the runs of one case. None if it is not known.
     fn value(&self, runs: &[&Run]) -> Option<f64> {
-        let limit = &self.limit;
-        let known = |run| limit.measured(run).filter(|value| value.is_infinite() || !limit.lacks_calls(run));
-        let values: Option<Vec<_>> = runs.iter().copied().map(known).collect();
-        let of_repeats = limit.figure.of_repeats(&values?)?;
-        // The table's percentiles leave out calls that failed, and followers that are down. Those must not pass.
-        if !self.is_of_table || of_repeats.is_infinite() {
-            return Some(of_repeats);
+        let is_unchecked = self.limit.figure == LOST_WRITES && runs.iter().any(|run| run.verified.is_none());
+        if runs.is_empty() || is_unchecked {
+            return None;
         }
-        Row::of(runs.to_vec()).in_summary(&limit.figure)
+        let row = Row::of(runs.to_vec());
+        let value = judged::value(&row, &self.limit)?;
+        (value.is_infinite() || !judged::lacks_calls(&row, &self.limit)).then_some(value)
     }
 
     /// Orders values from the best to the worst.
@@ -182,42 +172,19 @@ impl Condition {
         }
     }
 
-    /// A sentence with the worst figure of the table, if that is worse than the `judged` value or has the other result.
-    fn table_remark(&self, judged: f64, report: &Report) -> Option<String> {
-        if self.is_of_table {
-            return None;
-        }
-        let of_table = Self { is_of_table: true, text: format!("{TABLE_PREFIX}{self}"), ..self.clone() };
-        let mut cases = cases(report).ok()?;
-        cases.retain(|(_, case)| of_table.applies_to(case, &report.plan));
-        let values = cases.iter().filter_map(|(number, _)| {
-            Some((*number, of_table.value(&Vec::from_iter(report.repeats_of(*number)))?))
-        });
-        let (number, value) = values.max_by(|one, other| self.compare(one.1, other.1))?;
-        let shown = self.limit.show(value);
-        let looks_worse = self.compare(value, judged).is_gt() && shown != self.limit.show(judged);
-        if !looks_worse && self.is_true(value) == self.is_true(judged) {
-            return None;
-        }
-        let name = match cases.len() {
-            1 => String::new(),
-            _ => format!(" ({})", names::of_cases(&report.plan).get(number)?),
-        };
-        Some(format!(" In the table: {shown}{name}, which '{of_table}' tests."))
+    /// A sentence for a stored verdict that the table contradicts. Releases up to 0.1.7 judged the median run.
+    fn correction(&self, has_failed: bool, report: &Report) -> Option<String> {
+        let cases = cases(report).ok()?.into_iter().filter(|(_, case)| self.applies_to(case, &report.plan));
+        let values = cases.filter_map(|(number, _)| self.value(&Vec::from_iter(report.repeats_of(number))));
+        let worst = values.max_by(|one, other| self.compare(*one, *other))?;
+        (self.is_true(worst) != has_failed)
+            .then(|| format!(" But the table has: {}.", self.limit.show(worst)))
     }
 
     fn applies_to(&self, case: &Case, plan: &Plan) -> bool {
         // The table of failures has the downtime of these runs.
-        if self.is_of_table && self.limit.figure == STOPPED && case.outage == Some(Outage::LeaderDown) {
-            return true;
-        }
-        // Scripts for release 0.1.3 limit the p99.9 of a topology whose `--rate` has too few writes for it.
-        let is_too_short =
-            |case: &Case| !case.place.is_empty() && !case.receipts && !self.has_enough_calls(case);
-        if self.limit.figure == WRITE_P99_9 && plan.cases.iter().any(is_too_short) {
-            return case.load.arrivals == Arrivals::Closed;
-        }
-        self.limit.applies_to(case, plan)
+        let is_leader_down = self.limit.figure == STOPPED && case.outage == Some(Outage::LeaderDown);
+        is_leader_down || self.limit.applies_to(case, plan)
     }
 
     /// False if the case's rate and duration give too few calls for the percentile.
@@ -226,25 +193,11 @@ impl Condition {
         per_second * load.duration.as_secs_f64() >= self.limit.calls_needed(load).round()
     }
 
-    /// Why a value of these runs that is beyond the limit does not count. None if they have no such value.
-    fn why_passed(&self, runs: &[&Run]) -> Option<String> {
-        let limit = &self.limit;
-        let excess = |value: &f64| (value - limit.value).abs();
-        let worst = |value_of: fn(&Limit, &Run) -> Option<f64>| {
-            let beyond =
-                runs.iter().filter_map(|run| value_of(limit, run)).filter(|value| self.is_true(*value));
-            beyond.max_by(|one, other| excess(one).total_cmp(&excess(other))).map(|value| limit.show(value))
-        };
-        if let Some(value) = worst(Limit::measured) {
-            let judged = match limit.figure.counts_failures() {
-                true => "total",
-                false if self.is_of_table => "table's figure",
-                false => "median",
-            };
-            return Some(format!("one run had {value}, but the {judged} of {} runs counts", runs.len()));
-        }
-        let lag = worst(Limit::lag_before_election)?;
-        Some(format!("the lag reached {lag}, but counts only since the last election"))
+    /// The greatest lag before an election, if it is beyond the limit. The percentiles of the lag begin anew with each
+    /// leader.
+    fn broken_before_election(&self, runs: &[&Run]) -> Option<f64> {
+        let lags = runs.iter().filter_map(|run| self.limit.lag_before_election(run));
+        lags.reduce(f64::max).filter(|lag| self.is_true(*lag))
     }
 
     fn is_true(&self, value: f64) -> bool {
@@ -259,13 +212,14 @@ impl FromStr for Condition {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        if let Some(plain) = text.trim().strip_prefix(TABLE_PREFIX) {
+            return Err(format!("every condition tests the figure of the table: write '{}'", plain.trim()));
+        }
         let bound = if text.contains('>') { Bound::Above } else { Bound::Below };
         let (name, limit) = text.split_once(['>', '<']).filter(|_| !text.contains('=')).ok_or_else(|| {
             format!("{text:?} is not a condition: write a metric, > or <, and a limit in quotes, such as 'p99>5ms'")
         })?;
-        let of_table = name.trim_start().strip_prefix(TABLE_PREFIX);
-        let limit = Limit::parse(of_table.unwrap_or(name), limit)?;
-        Ok(Self { limit, bound, is_of_table: of_table.is_some(), text: text.trim().to_owned() })
+        Ok(Self { limit: Limit::parse(name, limit)?, bound, text: text.trim().to_owned() })
     }
 }
 
@@ -330,6 +284,7 @@ mod tests {
         for (text, advice) in [
             ("p99", "'p99>5ms'"),
             ("p99>=5ms", "'p99>5ms'"),
+            ("table:p99>5ms", "the figure of the table: write 'p99>5ms'"),
             ("p999>5ms", "unsent and failed"),
             ("p99>5", "a number and a unit"),
             ("writes/s<many", "not a number"),
@@ -425,7 +380,10 @@ mod tests {
 
     #[test]
     fn what_was_not_measured_is_wrong_use_and_no_pass() {
-        let few = |run: &mut Run| run.writes.acknowledged = 999;
+        let few = |run: &mut Run| {
+            run.writes.acknowledged = 999;
+            run.writes.latency_us.count = 999;
+        };
         for (condition, advice) in [
             ("stopped>1s", "choose --scenario leader-kill"),
             ("reads/s<1", "choose --reads"),

@@ -11,6 +11,7 @@ pub mod compare;
 pub(crate) mod costs;
 pub(crate) mod effects;
 pub mod fail_if;
+mod judged;
 pub mod merge;
 pub(crate) mod missing;
 pub(crate) mod models;

@@ -108,6 +108,11 @@ impl<'a> Column<'a> {
         ALL.map(|site| self.write_us(site)).try_fold(0.0, |slowest, us| Some(us?.max(slowest)))
     }
 
+    /// The median read in the slowest site.
+    pub(crate) fn slowest_read_us(&self) -> Option<f64> {
+        ALL.filter_map(|site| self.read_us(site)).reduce(f64::max)
+    }
+
     pub(crate) fn stale_share(&self) -> Option<f64> {
         self.fault_share(|metrics| {
             share(metrics.stale_reads, metrics.places.iter().map(|site| site.read_us.count).sum())

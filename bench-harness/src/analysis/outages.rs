@@ -44,7 +44,7 @@ impl<'r, 'a> Outages<'r, 'a> {
 
     /// The longest downtime after the leader was killed. Infinite if writes did not go on in some run.
     pub(crate) fn leader_down_s(&self) -> Option<f64> {
-        self.leader_down?.in_summary(&STOPPED)
+        STOPPED.of_runs(&self.leader_down?.runs).into_iter().reduce(f64::max)
     }
 
     /// The median write under the new leader. It depends on which node was elected, so the worst run counts. None

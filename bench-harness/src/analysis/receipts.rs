@@ -2,7 +2,7 @@
 
 use super::answer::AnswerRow;
 use super::rows::Row;
-use super::waits;
+use super::{judged, waits};
 use crate::model::figures::Limit;
 use crate::model::report::{Distribution, Percentile, Run};
 use crate::model::slo::Slo;
@@ -22,8 +22,9 @@ pub(crate) fn answers(row: &Row<'_>, goal: Option<&Slo>) -> Vec<AnswerRow> {
         };
         let sustained = row.runs.iter().all(is_sustained);
         let measured = |limit: &Limit| match limit.figure.write_percentile() {
-            Some(percentile) => row.median(|run| Some(latency_us(run, quorum, percentile))),
-            None => row.judged(limit),
+            Some(percentile) => known_us(row, quorum, percentile)
+                .or_else(|| row.runs.iter().map(|run| latency_us(run, quorum, percentile)).reduce(f64::max)),
+            None => judged::value(row, limit),
         };
         let keeps_goal = goal.filter(|_| shows(row, quorum)).map(|goal| sustained && goal.is_met(measured));
         AnswerRow {

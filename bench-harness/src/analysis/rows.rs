@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use super::costs::{Cost, are_apart};
 use super::names::settings_and_loads;
-use crate::model::figures::{CATCH_UP, Figure, Limit, STOPPED, Tails, WRITE_P50};
+use crate::model::figures::{Figure, Tails, Unit, WRITE_P50};
 use crate::model::grouping::group_by;
 use crate::model::plan::{Arrivals, Case};
 use crate::model::report::{Report, Run};
@@ -125,21 +125,12 @@ impl<'a> Row<'a> {
         6 * self.runs.iter().filter(|run| shows(run)).count() > self.runs.len()
     }
 
-    /// Returns the value that a limit judges.
-    pub(crate) fn judged(&self, limit: &Limit) -> Option<f64> {
-        limit.figure.of_repeats(&self.values(|run| limit.measured(run)))
-    }
-
-    /// Returns a figure as tables and charts show it. A tail is that of the calls of all runs.
+    /// Returns a figure as tables and charts show it. A tail or a share is that of the calls of all runs.
     pub(crate) fn figure(&self, figure: &Figure) -> Option<f64> {
-        if figure.is_tail() { self.tails.at(figure) } else { self.of_repeats(figure) }
-    }
-
-    /// Like [`figure`](Self::figure), but with the downtime and the catch-up of the worst run, as a summary shows them.
-    pub(crate) fn in_summary(&self, figure: &Figure) -> Option<f64> {
-        match [STOPPED, CATCH_UP].contains(figure) {
-            true => figure.of_runs(&self.runs).into_iter().reduce(f64::max),
-            false => self.figure(figure),
+        match figure.unit {
+            Unit::Share => figure.share_of(&self.runs),
+            _ if figure.is_tail() => self.tails.at(figure),
+            _ => self.of_repeats(figure),
         }
     }
 

@@ -43,9 +43,5 @@ fn describe(caveat: Caveat<'_>) -> String {
         Caveat::TooFewCalls(limit) => {
             format!("So few calls leave {} to chance: choose a longer --duration.", limit.words[0])
         }
-        Caveat::HiddenTail(limit) => format!(
-            "The median run meets the goal for {}, but all calls together do not: choose a longer --duration.",
-            limit.words[0]
-        ),
     }
 }

@@ -6,7 +6,9 @@ use crate::analysis::answer;
 use crate::analysis::effects::{CatchUp, Loss, tail_has_failed};
 use crate::analysis::outages::Outages;
 use crate::analysis::rows::{Row, rows};
-use crate::model::figures::{CATCH_UP, Figure, LAG_MAX, LOST_WRITES, READ_P99, WRITE_P50, WRITE_P99};
+use crate::model::figures::{
+    CATCH_UP, FAILED_SHARE, Figure, LAG_MAX, LOST_WRITES, READ_P99, WRITE_P50, WRITE_P99,
+};
 use crate::model::plan::{CUT_BEFORE_DISK_LOSS, Case, Outage};
 use crate::model::report::Report;
 use crate::model::units::{NOT_MEASURED, show_count, show_seconds, show_share, us, without_writes};
@@ -45,14 +47,13 @@ pub(super) fn measured_effects(row: &Row<'_>) -> String {
 }
 
 fn effects(row: &Row<'_>) -> [(&'static str, Option<Cell>); 5] {
-    let failed_share = row.failed() as f64 / row.calls().max(1) as f64;
     let lag = match row.figure(&LAG_MAX) {
         Some(lag_us) => Some(Cell::Number(LAG_MAX.show(lag_us))),
         None => cell(row, &LAG_MAX).map(Cell::Remark),
     };
     [
         ("downtime", downtime(row).map(Cell::Number)),
-        ("failed", Some(Cell::Number(show_share(Some(failed_share))))),
+        ("failed", Some(Cell::Number(show_share(row.figure(&FAILED_SHARE))))),
         ("max lag", lag),
         ("catch-up", catch_up(row)),
         ("lost writes", Some(lost_writes(row))),

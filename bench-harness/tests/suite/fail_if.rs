@@ -3,12 +3,14 @@
 use std::path::Path;
 use std::time::Duration;
 
-use bench_harness::analysis::fail_if::{check, check_plan};
+use bench_harness::analysis::fail_if::{check, check_plan, verdicts};
 use bench_harness::model::figures::{LAG_P99, WRITE_P99};
 use bench_harness::model::plan::{Arrivals, Spacing};
-use bench_harness::model::report::{Distribution, LagSample, LeaderSeen, Report, Run, Stop};
+use bench_harness::model::report::{
+    ConditionVerdict, Distribution, LagSample, LeaderSeen, Report, Run, Stop,
+};
 use bench_harness::model::slo::Slo;
-use bench_harness::views::{brief, page, terminal};
+use bench_harness::views::{brief, page, report_json, terminal};
 use hdrhistogram::Histogram;
 
 /// Three equal runs of one second at this rate, each with so many writes. No write or lag takes over 10 ms.
@@ -35,16 +37,11 @@ fn notes(condition: &str, report: &Report) -> Option<String> {
 }
 
 #[test]
-fn a_limit_that_only_one_run_breaks_passes_and_says_why() {
+fn a_maximum_that_only_one_run_breaks_fails() {
     let mut report = report(1_000.0, 1_000);
     report.runs[1].writes.latency_us.max = 2_130_000.0;
-    assert_eq!(
-        notes("max>1s", &report).unwrap(),
-        "max>1s passes at 10.0 ms with quorum 1 of 3, fsync: one run had 2.13 s, but the median of 3 runs counts"
-    );
-    assert_eq!(notes("max>3s", &report).unwrap(), "");
-    report.runs[2].writes.latency_us.max = 1_500_000.0;
     assert_eq!(notes("max>1s", &report), None);
+    assert_eq!(notes("max>3s", &report).unwrap(), "");
 }
 
 #[test]
@@ -56,6 +53,8 @@ fn a_limit_that_the_lag_breaks_before_an_election_passes_and_says_why() {
     report.runs[0].leaders = vec![LeaderSeen { t_s: 0.6, node: 2, term: 2 }];
     let said = notes("lag>3s", &report).unwrap();
     assert!(said.ends_with("the lag reached 4.50 s, but counts only since the last election"), "{said}");
+    report.runs[0].sampled_lag_max_us = Some(4_500_000);
+    assert_eq!(notes("lag-max>3s", &report), None);
     assert_eq!(["lag>5s", "p99>3s"].map(|condition| notes(condition, &report).unwrap()), ["", ""]);
 }
 
@@ -64,7 +63,8 @@ fn the_planned_calls_decide_on_a_percentile_before_and_after_the_run() {
     for (per_second, is_enough) in [(1_000.0, true), (990.0, false)] {
         let report = report(per_second, 972);
         assert_eq!(check_plan(&["p99>5s".parse().unwrap()], &report.plan).is_ok(), is_enough);
-        assert_eq!(notes("p99>5s", &report).is_some(), is_enough);
+        let single = Report { runs: report.runs[..1].to_vec(), ..report.clone() };
+        assert_eq!(notes("p99>5s", &single).is_some(), is_enough);
         assert_eq!(
             [WRITE_P99, LAG_P99].map(|figure| figure.known(&report.runs[0]).is_some()),
             [is_enough; 2]
@@ -112,59 +112,113 @@ fn with_one_stall() -> Report {
 }
 
 #[test]
-fn a_verdict_shows_the_figure_of_the_table_if_that_is_worse() {
+fn a_condition_judges_the_tail_of_all_runs() {
     let report = with_one_stall();
     for metric in ["p99", "max"] {
-        assert_eq!(
-            verdict(&format!("{metric}>700ms"), &report),
-            format!(
-                "passed: 2.00 ms in the median run (worst: n = 2). \
-                 In the table: 1.20 s (n = 1), which 'table:{metric}>700ms' tests."
-            )
-        );
+        assert_eq!(verdict(&format!("{metric}>700ms"), &report), "FAILED: 1.20 s (worst: n = 1).");
+        assert_eq!(verdict(&format!("{metric}>2s"), &report), "passed: 1.20 s (worst: n = 1).");
     }
     assert_eq!(verdict("median>700ms", &report), "passed: 2.00 ms (worst: n = 2).");
 }
 
 #[test]
-fn a_condition_on_the_table_judges_the_tail_of_all_runs() {
+fn a_goal_judges_the_tail_of_all_runs() {
     let mut report = with_one_stall();
-    assert_eq!(verdict("table:p99>700ms", &report), "FAILED: 1.20 s (worst: n = 1).");
-    assert_eq!(verdict("table:p99>2s", &report), "passed: 1.20 s (worst: n = 1).");
-    report.runs[0].writes.refused = 1_000;
-    assert!(verdict("table:p99>2s", &report).starts_with("FAILED: too many calls failed"));
-}
-
-#[test]
-fn the_table_has_the_downtime_and_the_catch_up_of_the_worst_run() {
-    let mut report = stored("catch-up");
-    report.runs = [1, 2, 3].map(|repeat| Run { repeat, ..report.runs[0].clone() }).into();
-    report.runs[1].stops = Some(vec![Stop { t_s: 2.0, duration_s: 1.2, ended: true }]);
-    report.runs[2].catch_ups[0].drained_s = Some(1.2);
-    for (metric, median) in [("downtime", "14.0 ms"), ("catch-up", "400 ms")] {
-        assert_eq!(
-            verdict(&format!("{metric}>1s"), &report),
-            format!("passed: {median}. In the table: 1.20 s, which 'table:{metric}>1s' tests.")
-        );
-        assert_eq!(verdict(&format!("table:{metric}>1s"), &report), "FAILED: 1.20 s.");
+    for (goal, is_met) in [("p99=700ms", false), ("p99=2s", true)] {
+        report.plan.slo = Some(goal.parse().unwrap());
+        let json: serde_json::Value = serde_json::from_str(&report_json(&report)).unwrap();
+        assert_eq!(json["answer"]["quorums"][0]["keeps_goal"], is_met, "{goal}");
     }
 }
 
 #[test]
-fn a_limit_on_the_downtime_says_what_the_table_of_failures_has() {
-    let report = stored("outages");
-    let said = verdict("downtime>1m", &report);
-    assert!(
-        said.starts_with("passed") && said.contains("In the table: no writes until the run ended"),
-        "{said}"
-    );
-    assert!(verdict("table:downtime>1m", &report).starts_with("FAILED"));
+fn failed_calls_are_infinitely_slow_among_the_calls_of_all_runs() {
+    let mut report = with_one_stall();
+    let in_one_run = report.runs[0].writes.acknowledged;
+    report.runs[0].writes.refused = in_one_run / 50;
+    assert!(verdict("p99>2s", &report).starts_with("passed: 1.20 s"));
+    report.runs[0].writes.refused = in_one_run / 2;
+    assert!(verdict("p99>2s", &report).starts_with("FAILED: too many calls failed"));
 }
 
 #[test]
-fn a_verdict_on_a_running_cluster_names_the_quorum_that_it_judges() {
-    let said = verdict("median>1s", &stored("connect"));
-    assert!(said.ends_with(" at the cluster's n = 2."), "{said}");
+fn a_run_that_a_stall_has_left_with_few_calls_is_judged_with_the_others() {
+    let mut report = with_one_stall();
+    report.plan.cases.iter_mut().for_each(|case| case.load.arrivals = Arrivals::Closed);
+    report.runs.iter_mut().for_each(|run| run.case.load.arrivals = Arrivals::Closed);
+    report.runs[0].writes.acknowledged = 500;
+    assert!(verdict("p99>700ms", &report).starts_with("FAILED: 1.20 s"));
+}
+
+#[test]
+fn the_share_of_failed_calls_is_that_of_all_runs() {
+    let mut report = report(1_000.0, 100);
+    report.runs[0].writes.acknowledged = 900;
+    report.runs[0].writes.refused = 900;
+    assert_eq!(verdict("failed>20%", &report), "FAILED: 45 %.");
+}
+
+#[test]
+fn a_condition_judges_the_downtime_and_the_catch_up_of_the_worst_run() {
+    let mut report = stored("catch-up");
+    report.runs = [1, 2, 3].map(|repeat| Run { repeat, ..report.runs[0].clone() }).into();
+    report.runs[1].stops = Some(vec![Stop { t_s: 2.0, duration_s: 1.2, ended: true }]);
+    report.runs[2].catch_ups[0].drained_s = Some(1.2);
+    for metric in ["downtime", "catch-up"] {
+        assert_eq!(verdict(&format!("{metric}>1s"), &report), "FAILED: 1.20 s.");
+        assert_eq!(verdict(&format!("{metric}>2s"), &report), "passed: 1.20 s.");
+    }
+    report.runs[0].catch_ups.clear();
+    assert_eq!(verdict("catch-up>1s", &report), "FAILED: 1.20 s.");
+    report.runs[1].catch_ups[0].drained_s = None;
+    assert_eq!(verdict("catch-up>1h", &report), "FAILED: unfinished.");
+}
+
+#[test]
+fn a_limit_on_the_downtime_judges_the_table_of_failures() {
+    let said = verdict("downtime>1m", &stored("outages"));
+    assert!(said.starts_with("FAILED: no writes until the run ended"), "{said}");
+}
+
+#[test]
+fn the_tail_of_a_topology_is_never_taken_from_another_load() {
+    let refusal = check_plan(&["p99.9>1s".parse().unwrap()], &stored("quorums").plan).unwrap_err();
+    assert!(refusal.to_string().contains("a longer --duration"), "{refusal}");
+}
+
+#[test]
+fn the_median_of_a_replication_model_is_that_of_its_slowest_site() {
+    let mut report = stored("styles");
+    report.runs.iter_mut().for_each(|run| run.style.as_mut().unwrap().places[2].write_us.p50 = 5e6);
+    assert!(verdict("median>4s", &report).starts_with("FAILED: 5.00 s"));
+}
+
+#[test]
+fn a_running_cluster_is_judged_by_the_line_of_its_own_quorum() {
+    let mut report = stored("connect");
+    for receipts in report.runs.iter_mut().flat_map(|run| run.receipts.iter_mut().flatten()) {
+        receipts.latency_us.p50 = f64::from(receipts.copies) * 1e6;
+    }
+    assert_eq!(verdict("median>1s", &report), "FAILED: 2.00 s at the cluster's n = 2.");
+}
+
+#[test]
+fn stored_verdicts_are_shown_and_one_that_the_table_contradicts_says_so() {
+    let mut report = with_one_stall();
+    let stored = |condition: &str, value, failed| ConditionVerdict {
+        condition: condition.to_owned(),
+        case_number: 0,
+        value: Some(value),
+        failed,
+    };
+    report.conditions = vec![stored("table:p99>1s", 1.2e6, true), stored("p99>1s", 1e3, false)];
+    assert_eq!(
+        verdicts(&report),
+        [
+            "--fail-if 'table:p99>1s' FAILED: 1.20 s.",
+            "--fail-if 'p99>1s' passed: 1.00 ms. But the table has: 1.20 s."
+        ]
+    );
 }
 
 #[test]

@@ -402,6 +402,7 @@ fn with_a_fault_each_quorum_has_its_downtime_failures_lag_and_catch_up() {
     let mut failing = Run { case_number: 1, ..report.runs[0].clone() };
     failing.case.quorum = 3;
     failing.generator.scheduled = 1_000;
+    failing.writes.acknowledged = 720;
     failing.writes.refused = 280;
     failing.stops = Some(vec![Stop { t_s: 2.0, duration_s: 2.33, ended: true }]);
     failing.catch_ups[0].drained_s = None;

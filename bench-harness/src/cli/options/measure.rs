@@ -182,7 +182,8 @@ pub struct OutputOptions {
     pub output: Option<PathBuf>,
 
     /// Where the nodes keep their data during a run; choose a directory on the disk to be measured. Give it
-    /// once for all nodes, or once for each node, in their order [default: the system's temporary directory]
+    /// once for all nodes, or once for each node, in their order [default: the temporary directory, or /var/tmp
+    /// if that is in memory]
     #[arg(long, value_name = "DIR", help_heading = "Output")]
     pub data_dir: Vec<PathBuf>,
 
@@ -198,8 +199,8 @@ pub struct OutputOptions {
     #[arg(long, help_heading = "Output")]
     pub live: bool,
 
-    /// End with exit code 3 if this condition is true for a result, such as 'p99>5ms', 'downtime>1s',
-    /// 'failed>1%' or 'recovery>5s'; give it once for each condition
+    /// End with exit code 3 if this condition is true for a figure of the table, such as 'p99>5ms',
+    /// 'downtime>1s', 'failed>1%' or 'recovery>5s'; give it once for each condition
     #[arg(long, value_name = "CONDITION", help_heading = "Output")]
     pub fail_if: Vec<Condition>,
 

@@ -104,8 +104,6 @@ Examples:
       the maximum throughput at which p99 stays below 5 ms
   bench-harness --rate 2000 --fail-if 'p99>5ms'
       exit code 3 if p99 is above 5 ms
-  bench-harness --rate 2000 --repeats 5 --fail-if 'table:p99>5ms'
-      the same for the table's p99 of all runs, instead of the median run's
   bench-harness --scenario leader-disk-loss --fail-if 'lost-writes>0'
       exit code 3 if a lost disk takes acknowledged writes with it
   bench-harness --connect 10.0.0.1:7401

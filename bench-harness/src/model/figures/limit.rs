@@ -124,7 +124,7 @@ impl Limit {
                 "no fault ends: choose --scenario overload, or a --fault such as heal"
             }
             _ if self.figure == CATCH_UP && self.has_its_fault(case) => {
-                "no follower fell behind and caught up within the run: choose a longer --duration"
+                "no follower had to catch up within the run: choose a longer fault or --duration"
             }
             _ if self.figure == CATCH_UP => "no follower catches up: choose --scenario catch-up",
             _ if self.figure == SYNCS => "the nodes do not sync",
@@ -145,6 +145,18 @@ impl Limit {
                 greatest(run.followers.iter().filter_map(|follower| lag_us(follower, at)).map(Some))
             }
             _ => self.figure.of_at_least(1, run),
+        }
+    }
+
+    /// Whether the figure of a case exceeds every limit. As in the table, a tail is that of the calls of all runs.
+    pub fn is_endless_in(&self, runs: &[&Run]) -> bool {
+        match self.figure.source {
+            Source::Percentile(Series::Writes | Series::Reads, at) if at.is_tail() => {
+                let calls = || runs.iter().filter_map(|run| Some((run, self.calls(run)?)));
+                let due = calls().map(|(run, calls)| run.due(calls)).sum();
+                at.rank(due) > calls().map(|(_, calls)| calls.acknowledged).sum()
+            }
+            _ => runs.iter().any(|run| self.measured(run) == Some(ENDLESS)),
         }
     }
 
@@ -172,6 +184,7 @@ impl Limit {
                 "a follower is down or silent".to_owned()
             }
             Source::Percentile(..) if value == ENDLESS => "too many calls failed".to_owned(),
+            _ if value == ENDLESS && self.figure == CATCH_UP => "unfinished".to_owned(),
             _ => self.figure.show(value),
         }
     }

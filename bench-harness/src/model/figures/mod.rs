@@ -67,6 +67,7 @@ pub const UNKNOWN: Figure =
     Figure::failures("unknown", "outcome unknown", |run| run.all_calls().map(|calls| calls.unknown).sum());
 pub const UNSENT: Figure = Figure::failures("unsent", "not sent", Run::unsent);
 pub const FAILED: Figure = Figure::failures("failed", "failed", Run::failed);
+pub const FAILED_SHARE: Figure = FAILED.as_share();
 /// A key that has lost writes against the promise of its quorum counts once, so the figure is then a lower bound.
 pub const LOST_WRITES: Figure = Figure::new("lost_writes", "lost writes", Unit::FailedCalls, |run| {
     Some((run.verified.as_ref()?.lost + run.disk_loss().map_or(0, |loss| loss.lost_writes)) as f64)
@@ -107,7 +108,7 @@ pub const COMPARED: [Figure; 21] = [
     READ_P99,
     READ_P99_9,
     READ_MAX,
-    FAILED.as_share(),
+    FAILED_SHARE,
     LAG_P50,
     LAG_P99,
     Figure::time(Series::Visible, P99),
@@ -231,10 +232,7 @@ impl Figure {
     pub fn of_at_least(&self, values: u64, run: &Run) -> Option<f64> {
         match self.source {
             Source::Value(of) => of(run),
-            Source::Failures(of) if self.unit == Unit::Share => {
-                let succeeded: u64 = run.all_calls().map(|calls| calls.acknowledged).sum();
-                Some(of(run) as f64 / (succeeded + run.failed()).max(1) as f64)
-            }
+            Source::Failures(_) if self.unit == Unit::Share => self.share_of(&[run]),
             Source::Failures(of) => Some(of(run) as f64),
             Source::Percentile(series, percentile) => {
                 greatest(series.distributions(run).into_iter().map(|times| {
@@ -242,6 +240,16 @@ impl Figure {
                 }))
             }
         }
+    }
+
+    /// The part of the due calls of all runs that these failures are. None if the figure counts no failures.
+    pub fn share_of(&self, runs: &[&Run]) -> Option<f64> {
+        let Source::Failures(of) = self.source else { return None };
+        let counted: u64 = runs.iter().map(|run| of(run)).sum();
+        let failed: u64 = runs.iter().map(|run| run.failed()).sum();
+        let succeeded: u64 =
+            runs.iter().flat_map(|run| run.all_calls()).map(|calls| calls.acknowledged).sum();
+        Some(counted as f64 / (succeeded + failed).max(1) as f64)
     }
 
     /// The value in a run. None if it was not measured, or if it is a percentile that depends on chance.

@@ -154,7 +154,7 @@ pub struct Case {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint_mib: Option<u32>,
     /// The outage that the faults of this case stand for. Writes are meant to stop or get lost in some of these cases,
-    /// so they are judged only by conditions on `lost-writes` and `table:downtime`.
+    /// so they are judged only by conditions on `lost-writes` and `downtime`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
 }

@@ -52,7 +52,7 @@ impl Percentile {
     }
 
     /// The position of this percentile among `count` values in ascending order, from 1.
-    pub(super) fn rank(self, count: u64) -> u64 {
+    pub(crate) fn rank(self, count: u64) -> u64 {
         count.saturating_mul(self.millionths().into()).div_ceil(MILLION.into())
     }
 
