@@ -85,6 +85,17 @@ impl Configuration {
         Self::new(self.quorum, members)
     }
 
+    /// Creates a configuration with these members. Without a `quorum`, a majority stays one: see
+    /// [`Quorums::quorum_for`].
+    pub fn changed_to(
+        &self,
+        members: Vec<ConfiguredMember>,
+        quorum: Option<u8>,
+    ) -> Result<Self, ConfigurationError> {
+        let voters = members.iter().filter(|member| member.is_voter()).count();
+        Self::new(quorum.unwrap_or_else(|| self.quorums().quorum_for(voters as u8)), members)
+    }
+
     /// The members in the order of their numbers.
     pub fn members(&self) -> &[ConfiguredMember] {
         &self.members
@@ -158,18 +169,53 @@ pub enum ConfigurationChange {
         /// The `HOST:PORT` at which the other members connect to it.
         address: String,
     },
-    /// Turns a learner that has caught up into a voting member.
+    /// Turns a learner that has caught up into a voting member. A quorum that was a majority
+    /// [stays one](Quorums::quorum_for).
     Promote {
         /// The node.
         node: NodeId,
     },
-    /// Removes a member.
+    /// Removes a member. A quorum that was a majority [stays one](Quorums::quorum_for).
     Remove {
         /// The node.
         node: NodeId,
     },
     /// Sets how many voting members must hold a write before it is acknowledged (n).
     SetQuorum(u8),
+    /// Like [`Promote`](Self::Promote), but can name the quorum, which then changes in the same step. A release
+    /// before 0.1.8 refuses this as unsupported, whereas it answers `Promote` by keeping n.
+    PromoteWithQuorum {
+        /// The node.
+        node: NodeId,
+        /// The quorum afterwards. With none, a majority stays one.
+        quorum: Option<u8>,
+    },
+    /// The same for [`Remove`](Self::Remove).
+    RemoveWithQuorum {
+        /// The node.
+        node: NodeId,
+        /// The quorum afterwards. With none, a majority stays one.
+        quorum: Option<u8>,
+    },
+}
+
+impl ConfigurationChange {
+    /// The node that the change removes.
+    pub fn removed_node(&self) -> Option<NodeId> {
+        match self {
+            Self::Remove { node } | Self::RemoveWithQuorum { node, .. } => Some(*node),
+            _ => None,
+        }
+    }
+
+    /// The quorum that the change names.
+    pub fn named_quorum(&self) -> Option<u8> {
+        match self {
+            Self::SetQuorum(quorum) => Some(*quorum),
+            Self::PromoteWithQuorum { quorum, .. } | Self::RemoveWithQuorum { quorum, .. } => *quorum,
+            Self::SetAddress { .. } | Self::Promote { .. } | Self::Remove { .. } => None,
+        }
+    }
 }
 
 /// The members of a cluster, as one node knows them.

@@ -2,6 +2,7 @@
 //!
 //! Numbers such as R2 are the rules in `docs/internals/replication.md`.
 
+use std::cmp::Ordering;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -94,11 +95,28 @@ impl Quorums {
         self.quorum
     }
 
+    /// The smallest number that is more than half of the voting replicas.
+    pub fn majority(self) -> u8 {
+        majority_of(self.replicas)
+    }
+
+    /// The quorum after voting members were added or removed, so that there are `replicas` of them (R29).
+    ///
+    /// The majority stays the majority. Any other quorum is kept until the majority meets it, and follows from
+    /// there on: 3 of 3 grows to 3 of 5, and then to 4 of 7. So the result is the same whether the members
+    /// change at once or one by one, and an interrupted command needs no memory of where it began.
+    pub fn quorum_for(self, replicas: u8) -> u8 {
+        match replicas.cmp(&self.replicas) {
+            Ordering::Greater if self.quorum >= self.majority() => self.quorum.max(majority_of(replicas)),
+            Ordering::Less if self.quorum <= self.majority() => self.quorum.min(majority_of(replicas)),
+            _ => self.quorum,
+        }
+    }
+
     /// e: how many votes a candidate needs (R2). Any two election quorums overlap, and each overlaps every
     /// acknowledgement quorum.
     pub fn election_quorum(self) -> u8 {
-        let majority = self.replicas / 2 + 1;
-        majority.max(self.replicas - self.quorum + 1)
+        self.majority().max(self.replicas - self.quorum + 1)
     }
 
     /// r: how many replicas, the leader included, must confirm that no other leader was elected (R21). Every
@@ -112,6 +130,10 @@ impl Quorums {
     pub fn survivable_losses(self, copies: u8) -> u8 {
         copies.saturating_sub(1).min(self.replicas - self.election_quorum())
     }
+}
+
+fn majority_of(replicas: u8) -> u8 {
+    replicas / 2 + 1
 }
 
 impl TryFrom<(u8, u8)> for Quorums {
@@ -138,6 +160,35 @@ mod tests {
         assert_eq!(Quorums::new(3, 0), Err(QuorumError::Quorum { replicas: 3, quorum: 0 }));
         let message = Quorums::new(3, 4).unwrap_err().to_string();
         assert_eq!(message, "a quorum of 4 is impossible with 3 replicas: it must be from 1 to 3");
+    }
+
+    #[test]
+    fn a_majority_stays_one_and_another_quorum_is_kept_until_the_majority_meets_it() {
+        for (n, m, of_1_to_7) in [
+            (1, 1, [1, 2, 2, 3, 3, 4, 4]),
+            (2, 3, [1, 2, 2, 3, 3, 4, 4]),
+            (3, 4, [1, 2, 2, 3, 3, 4, 4]),
+            (1, 3, [1, 1, 1, 1, 1, 1, 1]),
+            (2, 5, [1, 2, 2, 2, 2, 2, 2]),
+            (3, 3, [3, 3, 3, 3, 3, 4, 4]),
+            (5, 5, [5, 5, 5, 5, 5, 5, 5]),
+        ] {
+            let quorums = Quorums::new(m, n).unwrap();
+            assert_eq!([1, 2, 3, 4, 5, 6, 7].map(|size| quorums.quorum_for(size)), of_1_to_7, "{n} of {m}");
+        }
+    }
+
+    #[test]
+    fn a_change_ends_with_the_same_quorum_wherever_it_is_interrupted() {
+        let sizes = || 1..=limits::REPLICAS_MAX;
+        for first in sizes().flat_map(|m| (1..=m).map(move |n| Quorums::new(m, n).unwrap())) {
+            for last in sizes() {
+                for between in first.replicas().min(last)..=first.replicas().max(last) {
+                    let Ok(stopped) = Quorums::new(between, first.quorum_for(between)) else { continue };
+                    assert_eq!(stopped.quorum_for(last), first.quorum_for(last), "{first:?} {stopped:?}");
+                }
+            }
+        }
     }
 
     #[test]

@@ -102,7 +102,7 @@ fn a_configuration_that_claims_more_than_it_has_is_refused() {
 fn changes_that_this_version_does_not_know_are_refused() {
     let request = |change: &[u8]| [&[1, 0, 12][..], change].concat(); // Operation::Configure
     assert!(parse::<Request<'_>>(&request(&[3, 2])).is_ok());
-    for (what, change) in [("the first unknown change", [4, 2]), ("node 0", [1, 0]), ("node 64", [2, 64])] {
+    for (what, change) in [("the first unknown change", [6, 2]), ("node 0", [1, 0]), ("node 64", [2, 64])] {
         assert_eq!(parse::<Request<'_>>(&request(&change)), Err(MessageError::Unknown), "{what}");
     }
 }

@@ -201,6 +201,8 @@ every!(configuration_changes: ConfigurationChange {
     Promote = ConfigurationChange::Promote { node: node(4) },
     Remove = ConfigurationChange::Remove { node: node(1) },
     SetQuorum = ConfigurationChange::SetQuorum(2),
+    PromoteWithQuorum = ConfigurationChange::PromoteWithQuorum { node: node(4), quorum: Some(2) },
+    RemoveWithQuorum = ConfigurationChange::RemoveWithQuorum { node: node(1), quorum: None },
 });
 
 every!(member_roles: MemberRole {

@@ -62,11 +62,13 @@ impl Scene {
             }
             Change::Remove(node) => {
                 let (node, address) = self.member(node);
+                // The faults of the round are chosen for this quorum.
+                let quorum = Some(self.quorums.quorum());
                 vec![
-                    ConfigurationChange::Remove { node },
+                    ConfigurationChange::RemoveWithQuorum { node, quorum },
                     ConfigurationChange::SetAddress { node, address },
                     // The client repeats this until the node has caught up.
-                    ConfigurationChange::Promote { node },
+                    ConfigurationChange::PromoteWithQuorum { node, quorum },
                 ]
             }
         }

@@ -278,7 +278,9 @@ impl Client {
     /// change is under way, too few members can be reached, or the new voting member has not caught up.
     ///
     /// To add a voting member, give the cluster its [address](ConfigurationChange::SetAddress), which makes
-    /// it a learner, and then [promote](ConfigurationChange::Promote) it. The leader cannot be removed: [hand
+    /// it a learner, and then [promote](ConfigurationChange::Promote) it. A quorum that was a majority
+    /// stays one when a member is promoted or removed, unless the change [names
+    /// another](ConfigurationChange::PromoteWithQuorum). The leader cannot be removed: [hand
     /// over](Self::hand_over) first. Fails with [`Refusal::Unsupported`] if the leader runs an older release,
     /// which does not know this request.
     ///

@@ -111,6 +111,8 @@ fn what_makes_no_sense_is_wrong_use_and_reaches_no_server() {
         &["members", "add", "4=127.0.0.1:7504", "4=127.0.0.1:7505"],
         &["members", "add", "4=127.0.0.1:7504", "5=127.0.0.1:7504"],
         &["members", "add", "4=0.0.0.0:7504"],
+        &["members", "add", "4=127.0.0.1:7504", "--quorum", "0"],
+        &["members", "add", "4=127.0.0.1:7504", "--quorum", "2", "--learner"],
         &["members", "remove"],
         &["members", "remove", "0"],
         &["members", "remove", "64"],

@@ -16,6 +16,7 @@ mod command_line_import_redis;
 mod command_line_lock;
 mod command_line_members;
 mod command_line_permissions;
+mod command_line_quorum;
 mod command_line_sessions;
 mod command_line_settings;
 mod command_line_shards;

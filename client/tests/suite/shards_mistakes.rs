@@ -266,7 +266,7 @@ fn a_dry_run_of_users_or_members_checks_the_change_and_writes_nothing() {
         (&second, "users new-token root", 0, "would give user root a new token"),
         (&plain, "users allow root --read a", 0, "do everything, read a"),
         (&plain, "users remove root --format json", 0, r#"{"steps":["remove user root"]}"#),
-        (&first, "--shard 2 members add 2=127.0.0.1:1", 0, "so that writes need 1 of 2"),
+        (&first, "--shard 2 members add 2=127.0.0.1:1", 0, "so that writes need 2 of 2"),
         (&first, "members remove 1", 1, "no voting member would be left"),
         (&plain, "members remove 3", 0, "would remove node 3"),
         (&plain, "members replace 4=127.0.0.1:1", 1, "not a member"),

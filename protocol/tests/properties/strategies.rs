@@ -111,6 +111,10 @@ fn any_configuration_change() -> impl Strategy<Value = ConfigurationChange> {
         any_node().prop_map(|node| ConfigurationChange::Promote { node }),
         any_node().prop_map(|node| ConfigurationChange::Remove { node }),
         any::<u8>().prop_map(ConfigurationChange::SetQuorum),
+        (any_node(), any::<Option<u8>>())
+            .prop_map(|(node, quorum)| ConfigurationChange::PromoteWithQuorum { node, quorum }),
+        (any_node(), any::<Option<u8>>())
+            .prop_map(|(node, quorum)| ConfigurationChange::RemoveWithQuorum { node, quorum }),
     ]
 }
 

@@ -122,9 +122,8 @@ fn a_cluster_of_one_grows_to_three_and_goes_on_without_its_first_node() {
         set_address(&cluster, new, cluster.peer_address(new).unwrap());
         let members = change(&cluster, &ConfigurationChange::Promote { node: new });
         assert!(members.configuration.member(new).unwrap().is_voter());
+        assert_eq!(members.configuration.quorums(), Quorums::new(new.get(), 2).unwrap());
     }
-    let members = change(&cluster, &ConfigurationChange::SetQuorum(2));
-    assert_eq!(members.configuration.quorums(), Quorums::new(3, 2).unwrap());
     write(&cluster, 50..100);
 
     hand_over(&cluster, node(2));

@@ -31,6 +31,10 @@ pub(crate) struct Cluster {
     pub(crate) is_cut_off: bool,
     /// Whether the leader hangs from the next change on, and answers nothing more.
     pub(crate) hangs_at_change: bool,
+    /// Whether the leader acts as 0.1.7 does, which keeps n when the members change.
+    pub(crate) keeps_quorum: bool,
+    /// Further changes are refused once `made` is this long.
+    pub(crate) changes_max: usize,
 }
 
 /// A cluster and the address of its leader.
@@ -70,6 +74,8 @@ pub(crate) fn cluster(voters: u8, quorum: u8) -> Served {
         unknown: 0,
         is_cut_off: false,
         hangs_at_change: false,
+        keeps_quorum: false,
+        changes_max: usize::MAX,
     }));
     let served = cluster.clone();
     let address = listen(move |stream| {
@@ -101,6 +107,12 @@ impl Cluster {
             Operation::Members => self.members(),
             Operation::Status { .. } => self.status(),
             _ if self.is_cut_off => not_leader(None),
+            Operation::Configure(
+                ConfigurationChange::PromoteWithQuorum { .. } | ConfigurationChange::RemoveWithQuorum { .. },
+            ) if self.keeps_quorum => unsupported(),
+            Operation::Configure(_) if self.made.len() >= self.changes_max => {
+                Outcome::Refused(Refusal::BadRequest("the test interrupts the command".into()))
+            }
             Operation::Configure(change) => match self.configure(change) {
                 Ok(()) if self.unknown > 0 => {
                     self.unknown -= 1;
@@ -126,41 +138,34 @@ impl Cluster {
     }
 
     fn configure(&mut self, change: &ConfigurationChange) -> Result<(), Refusal> {
-        self.made.push(match change {
-            ConfigurationChange::SetAddress { node, address } => format!("{node} at {address}"),
-            ConfigurationChange::Promote { node } => format!("promote {node}"),
-            ConfigurationChange::Remove { node } => format!("remove {node}"),
-            ConfigurationChange::SetQuorum(quorum) => format!("quorum {quorum}"),
-        });
+        let mut members = self.configuration.members().to_vec();
         match change {
-            ConfigurationChange::SetAddress { node, address } => match self.configuration.member(*node) {
-                Some(_) => self.change(*node, |member| member.address.clone_from(address)),
-                None => {
-                    let learner = MemberRole::Learner;
-                    let new = ConfiguredMember { node: *node, role: learner, address: address.clone() };
-                    let members = self.configuration.members().iter().cloned().chain([new]).collect();
-                    self.configuration = self.configuration.clone_with(members).unwrap();
+            ConfigurationChange::SetAddress { node, address } => {
+                self.made.push(format!("{node} at {address}"));
+                let role = self.configuration.member(*node).map_or(MemberRole::Learner, |member| member.role);
+                members.retain(|member| member.node != *node);
+                members.push(ConfiguredMember { node: *node, role, address: address.clone() });
+            }
+            ConfigurationChange::Promote { node } | ConfigurationChange::PromoteWithQuorum { node, .. } => {
+                self.made.push(format!("promote {node}"));
+                let Some((incarnation, 0)) = self.running.get(node) else {
+                    return Err(Refusal::NotReady("it has not caught up".into()));
+                };
+                let member = members.iter_mut().find(|member| member.node == *node);
+                member.expect("it is a member").role = MemberRole::Voter(*incarnation);
+            }
+            ConfigurationChange::Remove { node } | ConfigurationChange::RemoveWithQuorum { node, .. } => {
+                self.made.push(format!("remove {node}"));
+                if *node == self.leader {
+                    return Err(Refusal::BadRequest(format!("node {node} leads")));
                 }
-            },
-            ConfigurationChange::Promote { node } => match self.running.get(node) {
-                Some((incarnation, 0)) => {
-                    let role = MemberRole::Voter(*incarnation);
-                    self.change(*node, |member| member.role = role);
-                }
-                _ => return Err(Refusal::NotReady("it has not caught up".into())),
-            },
-            ConfigurationChange::Remove { node } if *node == self.leader => {
-                return Err(Refusal::BadRequest(format!("node {node} leads")));
+                members.retain(|member| member.node != *node);
             }
-            ConfigurationChange::Remove { node } => {
-                let members = self.configuration.members().iter().filter(|member| member.node != *node);
-                self.configuration = self.configuration.clone_with(members.cloned().collect()).unwrap();
-            }
-            ConfigurationChange::SetQuorum(quorum) => {
-                let changed = Configuration::new(*quorum, self.configuration.members().to_vec());
-                self.configuration = changed.map_err(|error| Refusal::BadRequest(error.to_string()))?;
-            }
+            ConfigurationChange::SetQuorum(quorum) => self.made.push(format!("quorum {quorum}")),
         }
+        let kept = self.keeps_quorum.then_some(self.configuration.quorums().quorum());
+        let changed = self.configuration.changed_to(members, change.named_quorum().or(kept));
+        self.configuration = changed.map_err(|error| Refusal::BadRequest(error.to_string()))?;
         Ok(())
     }
 

@@ -131,8 +131,18 @@ fn cluster_change(operation: &Operation<'_>) -> Option<String> {
             ConfigurationChange::SetAddress { node, address } => {
                 format!("set the address of node {node} to {address}")
             }
-            ConfigurationChange::Promote { node } => format!("let node {node} vote"),
-            ConfigurationChange::Remove { node } => format!("remove node {node}"),
+            ConfigurationChange::Promote { node }
+            | ConfigurationChange::PromoteWithQuorum { node, quorum: None } => {
+                format!("let node {node} vote")
+            }
+            ConfigurationChange::PromoteWithQuorum { node, quorum: Some(quorum) } => {
+                format!("let node {node} vote, and set n to {quorum}")
+            }
+            ConfigurationChange::Remove { node }
+            | ConfigurationChange::RemoveWithQuorum { node, quorum: None } => format!("remove node {node}"),
+            ConfigurationChange::RemoveWithQuorum { node, quorum: Some(quorum) } => {
+                format!("remove node {node}, and set n to {quorum}")
+            }
             ConfigurationChange::SetQuorum(quorum) => format!("set n to {quorum}"),
         },
         Operation::Shard(request) => match &**request {

@@ -1,10 +1,11 @@
 //! Requests that change the members or the quorum (R27).
 //!
-//! A client names one change, and the leader makes a whole configuration of it. The client gets its answer
-//! when the change has settled, which means that only the new configuration counts. Removed nodes can then be
-//! stopped, because the other members can elect a leader without them. If the leader itself was removed, the
-//! answer also waits until another node leads. Until then, the cluster still needs the removed leader,
-//! because too few of the other members may be running to elect a new one.
+//! A client names one change, and the leader makes a whole configuration of it, in which a quorum that was a
+//! majority is still one (R29). The client gets its answer when the change has settled, which means that only
+//! the new configuration counts. Removed nodes can then be stopped, because the other members can elect a
+//! leader without them. If the leader itself was removed, the answer also waits until another node leads.
+//! Until then, the cluster still needs the removed leader, because too few of the other members may be
+//! running to elect a new one.
 //!
 //! A request that changes nothing and removes no node only waits until the configuration is committed. At
 //! n = m, a change cannot settle while a node is dead, and such a request is a step of replacing that node.
@@ -75,7 +76,7 @@ impl Changes {
         let (index, confirmation) = begin_to_configure(context, change)?;
         context.base.access.audit_change(requester.client, &Operation::Configure(change.clone()));
         let removes_this = removes_this(context, change);
-        let must_settle = confirmation.is_none() || matches!(change, ConfigurationChange::Remove { .. });
+        let must_settle = confirmation.is_none() || change.removed_node().is_some();
         self.begun.push(BegunChange { requester, index, removes_this, must_settle, confirmation });
         Ok(())
     }
@@ -225,7 +226,7 @@ fn changed_configuration(
                 }),
             }
         }
-        ConfigurationChange::Promote { node } => {
+        ConfigurationChange::Promote { node } | ConfigurationChange::PromoteWithQuorum { node, .. } => {
             let member = members.iter_mut().find(|member| member.node == *node);
             let member = member.ok_or_else(|| unknown(*node))?;
             if !member.is_voter() {
@@ -236,16 +237,16 @@ fn changed_configuration(
                 member.role = MemberRole::Voter(linked);
             }
         }
-        ConfigurationChange::Remove { node } => members.retain(|member| member.node != *node),
-        ConfigurationChange::SetQuorum(quorum) => {
-            return Configuration::new(*quorum, members).map_err(not_possible);
+        ConfigurationChange::Remove { node } | ConfigurationChange::RemoveWithQuorum { node, .. } => {
+            members.retain(|member| member.node != *node);
         }
+        ConfigurationChange::SetQuorum(_) => {}
     }
-    current.clone_with(members).map_err(not_possible)
+    current.changed_to(members, change.named_quorum()).map_err(not_possible)
 }
 
 fn removes_this(context: &Context<'_>, change: &ConfigurationChange) -> bool {
-    matches!(change, ConfigurationChange::Remove { node } if *node == context.base.members.identity().node)
+    change.removed_node() == Some(context.base.members.identity().node)
 }
 
 /// Only says who leads. [`Context::not_leader`] would also name causes that no election removes.

@@ -106,6 +106,33 @@ fn a_node_is_removed_and_becomes_a_learner_and_then_a_voting_member_again() {
     assert_eq!(quorum(&mut world, leader), Quorums::new(3, 2).unwrap());
 }
 
+#[test]
+fn a_majority_follows_the_members_in_the_same_entry_unless_another_quorum_is_named() {
+    for (n, named, without, with) in
+        [(3, None, 2, 3), (1, None, 1, 1), (3, Some(3), 3, 3), (3, Some(1), 1, 1)]
+    {
+        let (mut world, leader) = cluster(4, n);
+        let node = node_id(follower(leader));
+        let (remove, promote) = match named {
+            None => (ConfigurationChange::Remove { node }, ConfigurationChange::Promote { node }),
+            quorum => (
+                ConfigurationChange::RemoveWithQuorum { node, quorum },
+                ConfigurationChange::PromoteWithQuorum { node, quorum },
+            ),
+        };
+        let last = world.status(leader).status().last;
+        let removed = members(&configure(&mut world, leader, remove));
+        assert_eq!(removed.configuration.quorums(), Quorums::new(3, without).unwrap());
+        assert_eq!(removed.index, last + 1);
+
+        let learner = members(&configure(&mut world, leader, set_address(node.get(), "elsewhere:1")));
+        assert_eq!(learner.configuration.quorums(), removed.configuration.quorums());
+        pass(&mut world, 1);
+        let promoted = members(&configure(&mut world, leader, promote));
+        assert_eq!(promoted.configuration.quorums(), Quorums::new(4, with).unwrap());
+    }
+}
+
 /// An operator lowers n, as no node does so by itself (R29).
 #[test]
 fn the_quorum_is_lowered_while_a_node_is_dead_and_writes_go_on() {

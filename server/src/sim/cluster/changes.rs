@@ -21,7 +21,7 @@ use crate::sim::node::node_id;
 use crate::sim::world::event_loop::Arrived;
 use crate::sim::world::machine::replica_address;
 use crate::sim::world::network::{Host, network};
-use crate::sim::world::seed::{MILLISECOND, SECOND, among, below, count, now};
+use crate::sim::world::seed::{MILLISECOND, SECOND, among, below, count, now, one_in};
 use crate::sim::world::tasks::{sleep, spawn};
 
 /// How long a node may take to answer this client.
@@ -127,17 +127,20 @@ impl Cluster {
         let members = self.oracle.configurations.newest();
         let host = below(self.alias() as u64 + 1) as Host;
         let node = node_id(host as u8 + 1);
+        let replicas = u64::from(members.quorums().replicas());
+        let any_quorum_of = |replicas: u64| 1 + below(replicas.max(1)) as u8;
         match below(2) {
             _ if !members.has_host(host) => {
                 ConfigurationChange::SetAddress { node, address: replica_address(1, node).to_string() }
             }
             _ if host == self.alias() => ConfigurationChange::Remove { node },
-            _ if !members.votes(host) => ConfigurationChange::Promote { node },
-            0 => ConfigurationChange::Remove { node },
-            _ => {
-                let replicas = u64::from(members.quorums().replicas());
-                ConfigurationChange::SetQuorum(1 + below(replicas) as u8)
+            0 if !members.votes(host) => ConfigurationChange::Promote { node },
+            _ if !members.votes(host) => {
+                ConfigurationChange::PromoteWithQuorum { node, quorum: Some(any_quorum_of(replicas + 1)) }
             }
+            0 if one_in(2) => ConfigurationChange::Remove { node },
+            0 => ConfigurationChange::RemoveWithQuorum { node, quorum: Some(any_quorum_of(replicas - 1)) },
+            _ => ConfigurationChange::SetQuorum(any_quorum_of(replicas)),
         }
     }
 
@@ -151,8 +154,7 @@ impl Cluster {
             Outcome::Members(_) | Outcome::Unknown { .. } => {}
             Outcome::Refused(refusal) => {
                 count(Happened::ConfigurationsRefused);
-                if let (ConfigurationChange::Remove { node }, Refusal::BadRequest(_)) =
-                    (asked.change, refusal)
+                if let (Some(node), Refusal::BadRequest(_)) = (asked.change.removed_node(), refusal)
                     && host_of(node) == from
                 {
                     self.changes.leaving = Some(node);
@@ -179,7 +181,7 @@ impl Cluster {
         let known = &self.oracle.configurations;
         let must_settle = |asked: &Asked| {
             let is_new = known.appended_at().skip(asked.appended).any(|at| at == index);
-            asked.client == client && (is_new || matches!(asked.change, ConfigurationChange::Remove { .. }))
+            asked.client == client && (is_new || asked.change.removed_node().is_some())
         };
         assert!(
             known.has_settled(index)

@@ -53,21 +53,22 @@ impl MemberSet {
         disk: impl Fn(NodeId) -> Incarnation,
     ) -> Option<Self> {
         let Self { mut voters, mut learners, quorums } = self.clone();
-        let mut quorum = quorums.quorum();
         match change {
             ConfigurationChange::SetAddress { node, .. } if voters.contains_key(node) => {}
             ConfigurationChange::SetAddress { node, .. } => learners.insert(*node),
-            ConfigurationChange::Promote { node } => {
+            ConfigurationChange::Promote { node } | ConfigurationChange::PromoteWithQuorum { node, .. } => {
                 learners.remove(*node);
                 voters.entry(*node).or_insert_with(|| disk(*node));
             }
-            ConfigurationChange::Remove { node } => {
+            ConfigurationChange::Remove { node } | ConfigurationChange::RemoveWithQuorum { node, .. } => {
                 learners.remove(*node);
                 voters.remove(node);
             }
-            ConfigurationChange::SetQuorum(wanted) => quorum = *wanted,
+            ConfigurationChange::SetQuorum(_) => {}
         }
-        let quorums = Quorums::new(voters.len() as u8, quorum).ok()?;
+        let replicas = voters.len() as u8;
+        let quorum = change.named_quorum().unwrap_or_else(|| quorums.quorum_for(replicas));
+        let quorums = Quorums::new(replicas, quorum).ok()?;
         Some(Self { voters, learners, quorums })
     }
 

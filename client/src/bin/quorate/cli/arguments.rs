@@ -538,6 +538,8 @@ pub(super) enum MembersChange {
     ///
     /// Start each new node with `quorate-server --id ID --join HOST:PORT`, before this command or while it
     /// waits. The command ends with exit code 4 if a node makes no progress for 5 times `--timeout`.
+    ///
+    /// A quorum that was a majority stays one. Any other is kept.
     Add {
         /// The number of a new node, and the address at which other nodes connect to it: its machine, and the
         /// port of its `--listen-peers`
@@ -546,14 +548,21 @@ pub(super) enum MembersChange {
         /// Let the nodes serve reads, but not vote. Their copies of writes do not count towards the quorum
         #[arg(long)]
         learner: bool,
+        /// How many voting members must store each write afterwards [default: a majority stays one]
+        #[arg(long, value_name = "N", conflicts_with = "learner", value_parser = clap::value_parser!(u8).range(1..=15))]
+        quorum: Option<u8>,
     },
     /// Remove nodes, which can be stopped afterwards
     ///
-    /// If one of them is the leader, another node becomes leader first.
+    /// If one of them is the leader, another node becomes leader first. A quorum that was a majority stays one.
+    /// Any other is kept.
     Remove {
         /// The number of a node
         #[arg(value_name = "ID", required = true, value_parser = node_id)]
         nodes: Vec<NodeId>,
+        /// How many voting members must store each write afterwards [default: a majority stays one]
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=15))]
+        quorum: Option<u8>,
     },
     /// Give a node a new machine, an empty disk or another address, and keep its number
     ///

@@ -1,7 +1,7 @@
 //! The steps of `quorate members add`, `remove` and `replace`.
 
 use quorate_client::{
-    Client, Configuration, ConfigurationChange, ConfigurationError, Error, Members, NodeId, Refusal, Role,
+    Client, Configuration, ConfigurationChange, Error, Members, NodeId, Quorums, Refusal, Role,
 };
 use quorate_protocol::QuorumError;
 use quorate_protocol::response::Status;
@@ -9,7 +9,8 @@ use quorate_protocol::response::Status;
 use super::super::arguments::MemberAddress;
 use super::super::exit::{Exit, Failure, say};
 use super::catching_up::{PATIENCE, caught_up};
-use super::failure;
+use super::output::quorum_change;
+use super::{failure, voters};
 
 /// The most tries of one step of a change. A step can fail because the cluster changes meanwhile, for example
 /// because another node becomes leader.
@@ -17,11 +18,20 @@ const TRIES_MAX: u32 = 3;
 
 /// Adds nodes as learners, and waits until all of them have caught up. Then lets them vote, unless `learner`
 /// is set.
-pub(super) async fn add(client: &Client, nodes: &[MemberAddress], learner: bool) -> Result<Members, Failure> {
+pub(super) async fn add(
+    client: &Client,
+    nodes: &[MemberAddress],
+    learner: bool,
+    quorum: Option<u8>,
+) -> Result<Members, Failure> {
     let mut members = client.members().await.map_err(failure)?;
     let status = client.status(false).await.map_err(failure)?;
     nodes.iter().try_for_each(|new| check_new(&members.configuration, &status.view(), new, learner))?;
     let learners: Vec<_> = nodes.iter().filter(|new| !votes(&members.configuration, new.node)).collect();
+    let before = members.configuration.quorums();
+    if !learner {
+        quorums_after(before, usize::from(before.replicas()) + learners.len(), quorum)?;
+    }
     let numbers: Vec<_> = learners.iter().map(|new| new.node.to_string()).collect();
     let with_way_back = |Failure { exit, message }| {
         Failure::new(
@@ -51,11 +61,28 @@ pub(super) async fn add(client: &Client, nodes: &[MemberAddress], learner: bool)
     if learner {
         return Ok(members);
     }
-    for MemberAddress { node, .. } in nodes {
-        members = client.configure(ConfigurationChange::Promote { node: *node }).await.map_err(failure)?;
+    for (done, MemberAddress { node, .. }) in (1..).zip(nodes) {
+        let waiting = nodes[done..].iter().filter(|new| !votes(&members.configuration, new.node)).count();
+        let step = quorum.map(|last| quorum_on_the_way(before.quorum(), last, waiting as u8));
+        members = voters::promote(client, *node, step).await.map_err(failure)?;
         say(format_args!("node {node} is a voting member"));
     }
+    say_quorum(before, &members, quorum);
     Ok(members)
+}
+
+/// The quorum on the way from `first` to `last`, while `waiting` learners have no vote yet. It rises as late as
+/// it can, so that no step needs more running members than the last one.
+fn quorum_on_the_way(first: u8, last: u8, waiting: u8) -> u8 {
+    last.saturating_sub(waiting).max(first.min(last))
+}
+
+/// Says what has become of the quorum, unless the operator has named it.
+fn say_quorum(before: Quorums, members: &Members, named: Option<u8>) {
+    let after = members.configuration.quorums();
+    if named.is_none() && after != before {
+        say(quorum_change(before, after));
+    }
 }
 
 fn address_of(new: &MemberAddress) -> ConfigurationChange {
@@ -78,32 +105,39 @@ async fn transfer_leadership(client: &Client, node: NodeId) -> Result<(), Failur
 }
 
 /// Removes nodes. The leader is removed last, so that it transfers its leadership to a node that stays.
-pub(super) async fn remove(client: &Client, nodes: &[NodeId]) -> Result<Members, Failure> {
+pub(super) async fn remove(
+    client: &Client,
+    nodes: &[NodeId],
+    quorum: Option<u8>,
+) -> Result<Members, Failure> {
     let mut members = client.members().await.map_err(failure)?;
-    check_rest(&members.configuration, nodes)?;
+    let before = members.configuration.quorums();
+    let staying = members.configuration.voters().filter(|(node, _)| !nodes.contains(node));
+    quorums_after(before, staying.count(), quorum)?;
     let leader = leader(client).await?;
     let mut nodes = nodes.to_vec();
     nodes.sort_by_key(|node| Some(*node) == leader);
     for node in nodes {
         let was_member = members.configuration.member(node).is_some();
         // If an earlier removal of this node is not complete, this call also waits for it.
-        members = remove_one(client, node).await?;
+        members = remove_one(client, node, quorum).await?;
         match was_member {
             true => say(format_args!("node {node} is removed, and can be stopped")),
             // An earlier command may have removed the node, but was interrupted before it could say so.
             false => say(format_args!("node {node} is not a member, and can be stopped")),
         }
     }
+    say_quorum(before, &members, quorum);
     Ok(members)
 }
 
-async fn remove_one(client: &Client, node: NodeId) -> Result<Members, Failure> {
+async fn remove_one(client: &Client, node: NodeId, quorum: Option<u8>) -> Result<Members, Failure> {
     let mut tries = 1;
     loop {
         if leader(client).await? == Some(node) {
             transfer_leadership(client, node).await?;
         }
-        let removed = client.configure(ConfigurationChange::Remove { node }).await;
+        let removed = voters::remove(client, node, quorum).await;
         // A leader refuses to remove itself. After such a refusal, perhaps this node leads again, because the
         // node that took over from it has failed.
         let may_lead =
@@ -223,17 +257,18 @@ pub(super) fn check_known(
     }
 }
 
-/// Checks, before the first node is removed, that the remaining members are a valid cluster.
-pub(super) fn check_rest(configuration: &Configuration, leaving: &[NodeId]) -> Result<(), Failure> {
-    let staying = configuration.members().iter().filter(|member| !leaving.contains(&member.node));
-    match configuration.clone_with(staying.cloned().collect()) {
-        Ok(_) => Ok(()),
-        Err(ConfigurationError::Quorum(QuorumError::Replicas(_))) => {
+/// The quorums after a change to this number of voting members. Refuses a change that cannot end in a valid
+/// cluster, so that its first step is not made.
+pub(super) fn quorums_after(before: Quorums, voters: usize, named: Option<u8>) -> Result<Quorums, Failure> {
+    let voters = u8::try_from(voters).unwrap_or(u8::MAX);
+    match Quorums::new(voters, named.unwrap_or_else(|| before.quorum_for(voters))) {
+        Ok(after) => Ok(after),
+        Err(QuorumError::Replicas(0)) => {
             refused("no voting member would be left: a cluster needs at least one".into())
         }
-        Err(ConfigurationError::Quorum(QuorumError::Quorum { replicas, quorum })) => refused(format!(
-            "writes need {quorum} voting members, and only {replicas} would be left: run `quorate quorum \
-             {replicas}` first"
+        Err(QuorumError::Quorum { replicas, quorum }) if named.is_none() => refused(format!(
+            "writes need {quorum} voting members, and only {replicas} would be left: name a lower quorum, as \
+             with `--quorum {replicas}`"
         )),
         Err(error) => refused(error.to_string()),
     }

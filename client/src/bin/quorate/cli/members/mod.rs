@@ -10,6 +10,7 @@ mod catching_up;
 mod changes;
 mod dry_run;
 mod output;
+mod voters;
 
 use std::io::Write;
 
@@ -38,8 +39,10 @@ pub(super) async fn run(
     }
     let changing = async {
         match change {
-            MembersChange::Add { nodes, learner } => changes::add(client, nodes, *learner).await,
-            MembersChange::Remove { nodes } => changes::remove(client, nodes).await,
+            MembersChange::Add { nodes, learner, quorum } => {
+                changes::add(client, nodes, *learner, *quorum).await
+            }
+            MembersChange::Remove { nodes, quorum } => changes::remove(client, nodes, *quorum).await,
             MembersChange::Replace { node } => changes::replace(client, node).await,
         }
     };
@@ -108,7 +111,7 @@ fn check_each_is_given_once(change: &MembersChange) -> Result<(), Failure> {
             check_addresses_differ(nodes)?;
             nodes.iter().map(|member| member.node).collect()
         }
-        MembersChange::Remove { nodes } => nodes.clone(),
+        MembersChange::Remove { nodes, .. } => nodes.clone(),
         MembersChange::Replace { .. } => return Ok(()),
     };
     nodes.sort();

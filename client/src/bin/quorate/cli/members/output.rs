@@ -1,5 +1,6 @@
 //! Prints the members of the cluster, and which failures it survives.
 
+use std::cmp::Ordering;
 use std::io::{self, Write};
 
 use comfy_table::presets::UTF8_FULL_CONDENSED;
@@ -75,6 +76,22 @@ pub(super) fn survival(quorums: Quorums) -> String {
         (_, down) => format!("they continue with {down} members down"),
     };
     format!("writes need {needed} of {all} voting members: {goes_on}")
+}
+
+/// Says what a change of the members has done to a quorum that the operator has not named.
+pub(super) fn quorum_change(before: Quorums, after: Quorums) -> String {
+    let (old, new) = (before.quorum(), after.quorum());
+    let majority = format!("the majority of {}", after.replicas());
+    match new.cmp(&after.majority()) {
+        _ if new != old => format!("the quorum has changed from {old} to {new}, {majority}"),
+        Ordering::Equal if old != before.majority() => format!(
+            "the quorum stays {new}, which is now {majority}: it follows the next change of the members, \
+             unless that has `--quorum {new}`"
+        ),
+        Ordering::Equal => format!("the quorum stays {new}, {majority}"),
+        Ordering::Less => format!("the quorum stays {new}, which is less than {majority}"),
+        Ordering::Greater => format!("the quorum stays {new}, which is more than {majority}"),
+    }
 }
 
 fn role(member: &ConfiguredMember) -> &'static str {
