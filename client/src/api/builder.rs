@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_tls::Owner;
+
 use crate::api::address;
 use crate::api::client::Core;
 use crate::cluster::shared::Shared;
@@ -130,8 +132,12 @@ impl Builder {
     /// If the directory is missing, [`connect`](Self::connect) fails. The files are read again for each connection. If
     /// they are missing or wrong, calls end as [`Error::Unreachable`], with a reason that names the file and says what to
     /// change. If this crate was built without its feature `tls`, all calls end as [`Error::Unreachable`].
-    pub fn tls(mut self, directory: impl Into<PathBuf>) -> Self {
-        self.settings.tls = Some(Arc::new(TlsFiles::new(TlsSource::Directory(directory.into()))));
+    pub fn tls(self, directory: impl Into<PathBuf>) -> Self {
+        self.tls_of(directory.into(), Owner::Client)
+    }
+
+    pub(super) fn tls_of(mut self, directory: PathBuf, owner: Owner) -> Self {
+        self.settings.tls = Some(Arc::new(TlsFiles::new(TlsSource::Directory(directory, owner))));
         self
     }
 

@@ -82,6 +82,17 @@ impl<'a> Deletion<'a> {
         self.client.operation(self.visit_pages(range, Some(tell))).await
     }
 
+    /// Deletes these keys, with one write in each shard. Calls `tell` as [`delete`](Self::delete) does.
+    pub async fn delete_keys(
+        &self,
+        keys: &[&[u8]],
+        tell: impl Fn(FirstEntry),
+    ) -> Result<Vec<Written>, Error> {
+        let written = self.delete_page(keys).await?;
+        self.confirm(&written).into_iter().for_each(tell);
+        Ok(written)
+    }
+
     /// Counts the keys that [`delete`](Self::delete) would remove.
     pub async fn count(&self, range: KeyRange) -> Result<u64, Error> {
         self.client.operation(self.visit_pages(range, None::<fn(_)>)).await
@@ -116,8 +127,7 @@ impl<'a> Deletion<'a> {
                 removed += found.len() as u64;
                 continue;
             };
-            let written = self.delete_page(&found).await?;
-            self.confirm(&written).into_iter().for_each(tell);
+            let written = self.delete_keys(&found, tell).await?;
             removed += written.iter().map(|written| u64::from(written.existed().unwrap_or(0))).sum::<u64>();
         }
         Ok(removed)

@@ -3,9 +3,12 @@
 //! The calls of the Redis proxy return boxed futures. An `async fn` would be compiled in the program, where the
 //! client's own small functions cannot be inlined into it.
 
+use std::path::Path;
+
 use quorate_protocol::extension::{Expiry, Keys, Operation, Record, WriteResult};
 use quorate_protocol::request::Consistency;
 use quorate_protocol::shard::{Report, Request, ShardId, Slots, slot_of};
+use quorate_tls::Owner;
 
 pub use super::address::{all_checked as checked_addresses, checked as checked_address};
 use super::client::{Core, of_older_server};
@@ -26,8 +29,8 @@ use crate::model::settings::Settings;
 pub use crate::shards::join_all;
 use crate::shards::{HOME, Router};
 use crate::{
-    Client, Condition, Conditional, Driver, Entry, Error, KeyRange, NodeStatus, Receipt, SessionToken,
-    WriteCall, Written,
+    Builder, Client, Condition, Conditional, Driver, Entry, Error, KeyRange, NodeStatus, Receipt,
+    SessionToken, WriteCall, Written,
 };
 
 /// Any steps but an increment, as one write. It is `Ok` also if a condition does not hold.
@@ -93,6 +96,11 @@ pub fn with_token(client: &Client, token: &str, is_bound: bool) -> Result<(Clien
         new.handle.routing.clusters.learn_from(&routing.clusters);
     }
     Ok((new, driver))
+}
+
+/// Like [`Builder::tls`], but the client takes only the files of `owner`, also when they change.
+pub fn tls_of(builder: Builder, directory: &Path, owner: Owner) -> Builder {
+    builder.tls_of(directory.into(), owner)
 }
 
 /// Whether most nodes of the cluster at the named addresses now belong to another one, as after a restore.

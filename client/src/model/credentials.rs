@@ -80,7 +80,7 @@ impl fmt::Debug for Certificates {
 #[derive(Debug)]
 pub(crate) enum TlsSource {
     /// These files are read again for each connection, so a client needs no restart when they are replaced.
-    Directory(PathBuf),
+    Directory(PathBuf, Owner),
     Bytes(Certificates),
 }
 
@@ -98,7 +98,7 @@ impl TlsFiles {
 
     /// Refuses a missing directory and wrong bytes. The files in a directory may still be added or corrected later.
     pub(crate) fn check(&self) -> Result<(), Error> {
-        if matches!(&self.source, TlsSource::Directory(directory) if directory.is_dir()) {
+        if matches!(&self.source, TlsSource::Directory(directory, _) if directory.is_dir()) {
             return Ok(());
         }
         let refusal = |error| Error::Refused(Refusal::BadRequest(format!("{NOT_ENCRYPTED}{error}")));
@@ -115,7 +115,7 @@ impl TlsFiles {
             return Ok((tls.connect()?, wrong));
         }
         let tls = loaded.insert(match &self.source {
-            TlsSource::Directory(directory) => Tls::load(directory, Owner::Client)?,
+            TlsSource::Directory(directory, owner) => Tls::load(directory, *owner)?,
             TlsSource::Bytes(certificates) => certificates.load()?,
         });
         Ok((tls.connect()?, None))

@@ -19,7 +19,9 @@ use webpki::{EndEntityCert, KeyUsage};
 use crate::algorithms::{self, KEYS};
 use crate::files::{self, DAMAGED, Files, OwnFiles, wrong};
 use crate::session::aes_128;
-use crate::{AUTHORITY, CERTIFICATE, EXPIRY_WARNING, Identity, KEY, Owner, TlsError, expiry_in_words};
+use crate::{
+    ANONYMOUS, AUTHORITY, CERTIFICATE, EXPIRY_WARNING, Identity, KEY, Owner, TlsError, expiry_in_words,
+};
 
 /// The files of a node or a client, and the TLS configurations that were made from them.
 pub(crate) struct Loaded {
@@ -206,11 +208,15 @@ fn check_names(
     let (names, renewal) = (names(certificate), renewal(certificate));
     let needed = match owner {
         Owner::Node(node) => format!("DNS:{}, DNS:{domain}", Identity::Node(node).name(domain)),
-        Owner::Client => format!("URI:{}", Identity::Client("NAME".into()).name(domain)),
+        Owner::Client | Owner::Anonymous => format!("URI:{}", Identity::Client("NAME".into()).name(domain)),
     };
     let small: Vec<_> = names.iter().map(|name| name.to_ascii_lowercase()).collect();
     let what = match (owner, Identity::find(&names, domain)) {
-        (Owner::Client, Some(_)) => return Ok(()),
+        (Owner::Anonymous, Some(Identity::Client(name))) if name != ANONYMOUS => {
+            format!("names the user \"{name}\", and not \"{ANONYMOUS}\"")
+        }
+        // A node's certificate names no user either.
+        (Owner::Client | Owner::Anonymous, Some(_)) => return Ok(()),
         (Owner::Node(node), Some(Identity::Node(named))) if named == node => {
             // A side that connects checks that the certificate has the cluster's name, whichever node
             // answers.

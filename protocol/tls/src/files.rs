@@ -44,7 +44,7 @@ impl Files {
         let Some(authority) = read(&directory.join(AUTHORITY))? else { return missing(AUTHORITY) };
         let own = match (read(&directory.join(CERTIFICATE))?, read(&directory.join(KEY))?) {
             (Some(certificate), Some(key)) => Some(OwnFiles { certificate, key }),
-            (None, None) if owner == Owner::Client => None,
+            (None, None) if !matches!(owner, Owner::Node(_)) => None,
             (None, _) => return missing(CERTIFICATE),
             (_, None) => return missing(KEY),
         };

@@ -78,7 +78,12 @@ pub enum Owner {
     Node(u8),
     /// A client. It may have only the file [`AUTHORITY`], and no certificate of its own.
     Client,
+    /// A client that must not act as a user. Its certificate, if it has one, names [`ANONYMOUS`].
+    Anonymous,
 }
+
+/// The name in a client's certificate that stands for no user.
+pub const ANONYMOUS: &str = "anonymous";
 
 /// Whether the first bytes on a connection begin a TLS session. At least [`FIRST_BYTES`] bytes are needed. A
 /// frame of Quorate never begins like this: it begins with its length, and these bytes would mean a length

@@ -22,7 +22,7 @@ spec:
         - name: redis-face
           restartPolicy: Always
           image: quorate:0.1.8
-          command: [/usr/bin/quorate, redis, --servers=quorate:7401, --order=slot, --http=0.0.0.0:7410]
+          command: [/usr/bin/quorate, redis, --servers=quorate:7401, --http=0.0.0.0:7410]
           # For nodes with TLS and users, remove the # from the lines below, and first run:
           #   kubectl create secret generic redis-face --from-file=tls/authority.pem --from-file=token=FILE
           # args: [--tls=/etc/quorate/redis, --token-file=/etc/quorate/redis/token]

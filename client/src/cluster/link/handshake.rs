@@ -478,7 +478,10 @@ mod tests {
         assert!(error.contains("is not sent to 192.0.2.1:7401") && !error.contains("ZZZ"), "{error}");
         assert!(error.contains("--tls"), "{error}");
         assert!(token_to_send(&Settings::default(), other).unwrap().is_empty(), "there is nothing to hide");
-        let files = Some(Arc::new(TlsFiles::new(TlsSource::Directory("certificates".into()))));
+        let files = Some(Arc::new(TlsFiles::new(TlsSource::Directory(
+            "certificates".into(),
+            quorate_tls::Owner::Client,
+        ))));
         let settings = Settings { tls: files, ..settings };
         assert_eq!(token_to_send(&settings, other).unwrap(), shown.as_bytes());
     }

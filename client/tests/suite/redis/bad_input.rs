@@ -65,17 +65,20 @@ fn keys_values_and_hashes_reach_the_limits_of_the_store_and_no_more() {
 #[test]
 #[ignore = "slow: fills a limit"]
 fn mget_exists_and_del_take_more_than_one_request_of_the_store_does() {
-    let (_cluster, proxy) = small(&[]);
+    let (cluster, proxy) = small(&[]);
+    let splitting = super::Proxy::start(&cluster, &["--split-across-slots"]);
     let mut library = proxy.library();
     for (count, key_bytes, value_bytes) in [(5000, 8, 1), (5, 8, VALUE_BYTES_MAX), (600, KEY_BYTES_MAX, 1)] {
         let keys: Vec<_> = (0..count).map(|at| format!("{at:0key_bytes$}")).collect();
         let mut all = redis::pipe();
         keys.iter().for_each(|key| _ = all.set(key, vec![7u8; value_bytes]).ignore());
         all.exec(&mut library).unwrap();
-        let values: Vec<Vec<u8>> = library.mget(&keys).unwrap();
-        assert!(values.len() == count && values.iter().all(|value| value.len() == value_bytes));
+        for proxy in [&proxy, &splitting] {
+            let values: Vec<Vec<u8>> = proxy.library().mget(&keys).unwrap();
+            assert!(values.len() == count && values.iter().all(|value| value.len() == value_bytes));
+        }
         assert_eq!(
-            [library.exists(&keys), library.del(&keys), library.exists(&keys)],
+            [library.exists(&keys), splitting.library().del(&keys), library.exists(&keys)],
             [Ok(count), Ok(count), Ok(0)]
         );
     }

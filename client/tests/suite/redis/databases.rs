@@ -11,7 +11,7 @@ use crate::shards::builder;
 #[test]
 fn each_database_sees_and_clears_only_its_own_keys() {
     let shards = builder(1).start_shards(2).unwrap();
-    let proxy = Proxy::start(&shards[0], &[]);
+    let proxy = Proxy::start(&shards[0], &["--split-across-slots"]);
     let mut raw = proxy.connect();
     // Database 0 has keys on both sides of the others.
     raw.ask(r#"SET a 0 ; SET "\xff" 0 ; SET "\xffz" 0 ; SET "\xff\xff" 0 ; SELECT 11 ; SET a 11 EX 9000"#);
@@ -31,7 +31,7 @@ fn each_database_sees_and_clears_only_its_own_keys() {
         ["-ERR", "+OK", ":0", "+RESET", "-ERR", ":4", "*[]", "-ERR"]
     );
     assert_eq!(
-        Proxy::start(&shards[0], &["--allow-flush"])
+        Proxy::start(&shards[0], &["--allow-flush", "--split-across-slots"])
             .connect()
             .ask("FLUSHDB ; DBSIZE ; SELECT 11 ; GET a ; SELECT 2 ; FLUSHALL ; SELECT 11 ; DBSIZE"),
         "+OK ; :0 ; +OK ; $11 ; +OK ; +OK ; +OK ; :0"

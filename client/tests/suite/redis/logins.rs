@@ -65,6 +65,16 @@ fn ask(client: &mut BufReader<Encrypted>, command: &str) -> String {
 }
 
 #[test]
+fn a_proxy_beside_a_cluster_without_users_opens_it_to_other_machines_only_if_it_trusts_the_network() {
+    let (cluster, host) = (builder(1).start().unwrap(), Host::new());
+    let proxy = Proxy::start(&cluster, &host.options());
+    assert!(ask(&mut connect_as_remote(&proxy, &host), "SET a 1").starts_with("-NOAUTH"));
+    assert!(log_in_as_remote(&proxy, &host, &"x".repeat(43)).contains("has no users"));
+    let trusting = Proxy::start(&cluster, &[&host.options()[..], &["--trust-network"]].concat());
+    assert_eq!(ask(&mut connect_as_remote(&trusting, &host), "SET a 1"), "+OK");
+}
+
+#[test]
 #[ignore = "slow: waits for real timeouts"]
 fn no_other_machine_has_access_while_the_cluster_has_lost_its_users() {
     let (site, host) = (Site::start(1), Host::new());
@@ -175,7 +185,7 @@ fn with_certificates(path: &Path) -> TestCluster {
 
 fn as_web(path: &Path, cluster: &TestCluster, token: &str, line: &str) -> Command {
     let mut command = quorate_as(token, &servers(cluster), &line.split(' ').collect::<Vec<_>>());
-    command.env("QUORATE_TLS", path.join("web"));
+    command.arg("--tls").arg(path.join("web"));
     command
 }
 

@@ -4,9 +4,11 @@ mod atomic;
 mod bad_input;
 mod batches;
 mod commands;
+mod credentials;
 mod databases;
 mod failover;
 mod hot_keys;
+mod large;
 mod logins;
 mod process;
 mod regions;
@@ -33,6 +35,13 @@ pub(crate) struct Proxy {
 impl Proxy {
     pub(crate) fn start(cluster: &TestCluster, arguments: &[&str]) -> Self {
         Self::of(quorate(&servers(cluster), &[&["redis", "--listen", "127.0.0.1:0"], arguments].concat()))
+    }
+
+    /// Starts a proxy with a token of its own.
+    fn lending(cluster: &TestCluster, token: &str) -> Self {
+        let mut command = quorate(&servers(cluster), &["redis", "--listen", "127.0.0.1:0"]);
+        command.env("QUORATE_REDIS_TOKEN", token);
+        Self::of(command)
     }
 
     /// Runs a command that starts a proxy, and waits until it listens.

@@ -149,7 +149,7 @@ fn a_proxy_says_so_if_the_cluster_refuses_its_token() {
     let root = run(&["users", "add", "root", "--admin"]).printed();
     for (token, is_refused) in [(root.trim(), false), (&format!("root.{}", "A".repeat(43)), true)] {
         let mut command = run(&["redis", "--listen", "127.0.0.1:0"]);
-        command.env("QUORATE_TOKEN", token).stderr(Stdio::piped());
+        command.env("QUORATE_REDIS_TOKEN", token).stderr(Stdio::piped());
         let said = stop(&mut Proxy::of(command), Signal::TERM).1;
         assert_eq!(said.contains("the cluster refuses the token"), is_refused, "{said}");
     }
@@ -319,7 +319,7 @@ fn info_has_the_memory_of_all_shards() {
 #[test]
 fn a_flush_logs_its_first_entry_once_for_each_shard_in_which_it_deletes() {
     let shards = crate::shards::builder(1).start_shards(2).unwrap();
-    let (mut proxy, _) = observed(&shards[0], &["--allow-flush", "--order", "slot"]);
+    let (mut proxy, _) = observed(&shards[0], &["--allow-flush", "--split-across-slots", "--order", "slot"]);
     let mut log = BufReader::new(proxy.process.stderr.take().unwrap()).lines().map(Result::unwrap);
     let client = quorate_client::Client::connect([servers(&shards[0])])
         .unwrap()

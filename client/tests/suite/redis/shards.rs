@@ -12,7 +12,7 @@ use super::{Proxy, cuts_since, kinds};
 use crate::shards::{builder, connect};
 
 #[test]
-fn pipelines_and_commands_on_many_keys_span_shards_unless_they_must_be_atomic() {
+fn pipelines_and_commands_on_many_keys_span_shards_only_if_they_need_not_be_atomic() {
     let shards = builder(1).start_shards(3).unwrap();
     let keys: Vec<_> = (0..30).map(|at| format!("k{at:02}")).collect();
     let each = |form: &str| keys.iter().map(|key| form.replace('#', key)).collect::<Vec<_>>();
@@ -21,17 +21,27 @@ fn pipelines_and_commands_on_many_keys_span_shards_unless_they_must_be_atomic() 
         "MSET a 1 b 2",
         "MSETNX a 1 b 2",
         "RENAME a b",
+        "MGET a b",
+        "EXISTS a b",
+        "DEL a b",
+        "KEYS *",
+        "DBSIZE",
+        "SELECT 1 ; FLUSHDB",
         "MULTI ; GET a ; GET b ; EXEC",
         "MULTI ; SET a 1 ; INCR b ; EXEC",
     ] {
         let replies = Proxy::start(&shards[0], &[]).connect().ask(commands);
         assert_eq!(kinds(&replies).last(), Some(&"-CROSSSLOT"), "{commands}: {replies}");
     }
-    let proxy = Proxy::start(&shards[0], &[]);
+    let replies = Proxy::start(&shards[0], &[])
+        .connect()
+        .ask("MSET {u}a 1 {u}b 2 ; MGET {u}a {u}b ; KEYS {u}* ; DEL {u}a {u}b");
+    assert_eq!(replies, "+OK ; *[$1 $2] ; *[${u}a ${u}b] ; :2");
+    let proxy = Proxy::start(&shards[0], &["--split-across-slots"]);
     let mut several: Vec<_> = (0..8).map(|_| proxy.connect()).collect();
     several.iter_mut().zip(0..).for_each(|(raw, at)| raw.send(format!("DEL a{at} b{at} c{at}\r\n")));
     several.iter_mut().for_each(|raw| assert_eq!(raw.reply(), ":0"));
-    let proxy = Proxy::start(&shards[1], &["--allow-flush"]);
+    let proxy = Proxy::start(&shards[1], &["--allow-flush", "--split-across-slots"]);
     let mut raw = proxy.connect();
     assert_eq!(raw.ask(&each("SET # # ; APPEND # x").join(" ; ")), each("+OK ; :4").join(" ; "));
     assert_eq!(raw.ask(&all("MGET")), format!("*[{}]", each("$#x").join(" ")));
@@ -112,7 +122,8 @@ fn a_long_pipeline_counts_each_key_once_while_leaders_are_killed_and_slots_move(
 #[test]
 fn a_pipeline_in_the_order_of_slots_takes_few_writes_for_each_shard() {
     let shards = builder(1).start_shards(3).unwrap();
-    let (proxy, client) = (Proxy::start(&shards[0], &["--order", "slot"]), connect(&shards[0]));
+    let (proxy, client) =
+        (Proxy::start(&shards[0], &["--order", "slot", "--split-across-slots"]), connect(&shards[0]));
     let pipeline = (0..60).map(|at| format!("INCR {at}")).collect::<Vec<_>>().join(" ; ");
     let began = Instant::now();
     // In the order of the connection, this takes about 40 writes.

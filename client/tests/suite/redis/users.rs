@@ -61,7 +61,7 @@ fn a_local_connection_that_does_not_log_in_has_the_permissions_of_the_proxy() {
     let servers = servers(&cluster);
     let root = add("", &servers, &["root", "--admin"]);
     let writer = add(&root, &servers, &["writer", "--write", "app:"]);
-    let proxy = Proxy::of(quorate_as(&writer, &servers, &["redis", "--listen", "127.0.0.1:0"]));
+    let proxy = Proxy::lending(&cluster, &writer);
     let replies =
         proxy.connect().ask("SET app:a 1 EX 900 ; MSET app:b 1 ; GET app:a ; DEL app:a ; SET other 1");
     assert_eq!(kinds(&replies), ["+OK", "+OK", "-NOPERM", ":1", "-NOPERM"]);
@@ -73,7 +73,7 @@ fn a_permission_can_be_for_one_database_and_no_guess_of_a_script_needs_one() {
     let servers = servers(&cluster);
     let root = add("", &servers, &["root", "--admin"]);
     let app = add(&root, &servers, &["app", "--database", "1", "--read", "app:", "--write", "app:"]);
-    let proxy = Proxy::of(quorate_as(&app, &servers, &["redis", "--listen", "127.0.0.1:0"]));
+    let proxy = Proxy::lending(&cluster, &app);
     let mut raw = proxy.connect();
     let replies = raw.ask(
         "GET app:a ; SELECT 11 ; GET app:a ; SELECT 1 ; MSET app:a app:b app:b end ; GET other ; KEYS app:a*",

@@ -76,7 +76,7 @@ pub(super) struct Arguments {
     pub(super) timeout: Duration,
 
     /// File with the access token of your user, in a cluster with users [default: the token in the variable
-    /// QUORATE_TOKEN]
+    /// QUORATE_TOKEN; for `redis`, in QUORATE_REDIS_TOKEN]
     #[arg(long, value_name = "FILE", global = true, help_heading = EVERYWHERE)]
     pub(super) token_file: Option<PathBuf>,
 

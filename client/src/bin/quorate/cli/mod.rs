@@ -104,7 +104,9 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
         return print_reference(reference, out).map(|()| ExitCode::SUCCESS);
     }
     arguments.tls.as_deref().map(check_tls).transpose()?;
-    let token = token::find(arguments.token_file.as_deref())?;
+    let is_proxy = matches!(arguments.command, Command::Redis(_));
+    let variable = if is_proxy { token::PROXY_VARIABLE } else { token::VARIABLE };
+    let token = token::find(arguments.token_file.as_deref(), variable)?;
     if token.is_none() {
         token::note_missing();
     }

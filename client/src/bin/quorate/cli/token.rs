@@ -13,7 +13,10 @@ use quorate_tls::exposed_secret;
 use super::exit::{Exit, Failure, say};
 
 /// The environment variable that holds the token itself, not the name of a file.
-const VARIABLE: &str = "QUORATE_TOKEN";
+pub(super) const VARIABLE: &str = "QUORATE_TOKEN";
+
+/// The same for the Redis proxy. It lends its token to its clients, so it never takes that of the shell.
+pub(super) const PROXY_VARIABLE: &str = "QUORATE_REDIS_TOKEN";
 
 /// The largest size of the file with the token, in bytes. A token is far shorter.
 const FILE_BYTES_MAX: u64 = 4 << 10;
@@ -46,16 +49,16 @@ pub(super) fn is_stranger(error: &Error) -> bool {
     matches!(error, Error::Refused(refusal) if refusal.is_stranger())
 }
 
-/// Returns the token in a file, or else the one in the environment; none if neither is given. Errors never
+/// Returns the token in a file, or else the one in a variable; none if neither is given. Errors never
 /// contain the token.
-pub(super) fn find(file: Option<&Path>) -> Result<Option<String>, Failure> {
+pub(super) fn find(file: Option<&Path>, variable: &str) -> Result<Option<String>, Failure> {
     let Some(path) = file else {
-        return match env::var(VARIABLE) {
+        return match env::var(variable) {
             Ok(token) if token.is_empty() => Ok(None),
-            Ok(token) => checked(token, VARIABLE).map(Some),
+            Ok(token) => checked(token, variable).map(Some),
             Err(env::VarError::NotPresent) => Ok(None),
             Err(env::VarError::NotUnicode(_)) => Err(usage_error(format!(
-                "{VARIABLE} is not an access token: set it to the one that 'quorate users add' or 'new-token' has printed"
+                "{variable} is not an access token: set it to the one that 'quorate users add' or 'new-token' has printed"
             ))),
         };
     };
@@ -112,10 +115,10 @@ mod tests {
     fn a_token_instead_of_the_name_of_its_file_is_not_shown() {
         let secret = "Z".repeat(42) + "z";
         for file in [format!("app.{secret}"), format!("./app.{secret}")] {
-            let message = find(Some(Path::new(&file))).unwrap_err().message;
+            let message = find(Some(Path::new(&file)), VARIABLE).unwrap_err().message;
             assert!(message.contains("--token-file FILE") && !message.contains(&secret), "{message}");
         }
-        let message = find(Some(Path::new("/nowhere/app.token"))).unwrap_err().message;
+        let message = find(Some(Path::new("/nowhere/app.token")), VARIABLE).unwrap_err().message;
         assert!(message.contains("/nowhere/app.token"), "{message}");
     }
 
@@ -127,7 +130,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         for saved in [token.clone().into_bytes(), marked.into_bytes(), utf16] {
             std::fs::write(file.path(), saved).unwrap();
-            let found = find(Some(file.path())).unwrap().unwrap();
+            let found = find(Some(file.path()), VARIABLE).unwrap().unwrap();
             assert_eq!(found.trim_end(), token);
         }
     }

@@ -28,7 +28,7 @@ pub(super) const NO_SCRIPTS: Reply =
     static_error("ERR scripts are switched off: start `quorate redis` without --no-scripts");
 pub(super) const CROSS_SLOT: Reply = static_error(
     "CROSSSLOT Keys in request don't hash to the same slot: in a sharded cluster, give them the same tag in braces, as \
-     in {user:7}:name and {user:7}:email",
+     in {user:7}:name and {user:7}:email, or for a cache start `quorate redis` with --split-across-slots",
 );
 pub(super) const COMMAND_TOO_LARGE: Reply = static_error(
     "ERR the command is too large: a value may have 1 MiB, and a command or transaction 16 MiB, or less while other \
@@ -52,6 +52,14 @@ pub(super) const PATTERN_TOO_SLOW: Reply =
     static_error("ERR the pattern takes too long to match: shorten what follows its *");
 pub(super) const TOO_MANY_READS: Reply = static_error(
     "ERR the script found too many of its keys one by one, and nothing was written. Name them in KEYS",
+);
+pub(super) const TOO_BUSY: Reply = static_error(
+    "ERR the read is too large to be atomic while so much is written: read fewer keys at once, raise \
+     --watch-history-mib of the nodes, or start `quorate redis` with --split-across-slots",
+);
+pub(super) const FLUSH_TOO_LARGE: Reply = static_error(
+    "ERR the flush is too large to be atomic, so nothing was deleted: one write takes 4,096 keys. For a cache, start \
+     `quorate redis` with --split-across-slots",
 );
 pub(super) const NO_FLUSH: Reply = static_error(
     "ERR this would delete all keys of database 0, also locks and the keys of other applications: use FLUSHDB in \
@@ -126,7 +134,7 @@ pub(super) enum Cause {
 }
 
 /// How the error replies of each cause begin. `*` stands for any text, and the first match counts.
-const PREFIXES: [(&str, Cause); 30] = [
+const PREFIXES: [(&str, Cause); 32] = [
     ("ERR unknown command", Cause::UnknownCommand),
     ("ERR Unknown Redis command", Cause::UnknownCommand),
     ("ERR unknown subcommand", Cause::UnknownSubcommand),
@@ -139,6 +147,8 @@ const PREFIXES: [(&str, Cause); 30] = [
     ("ERR over a limit", Cause::Limit),
     ("ERR the command is too", Cause::Limit),
     ("ERR the reply is too", Cause::Limit),
+    ("ERR the read is too", Cause::Limit),
+    ("ERR the flush is too", Cause::Limit),
     ("ERR a command, transaction", Cause::Limit),
     ("ERR a hash may", Cause::Limit),
     ("ERR a key ", Cause::Limit),
@@ -202,6 +212,8 @@ mod tests {
             (LOCAL_TOO_LARGE, Cause::Limit),
             (HASH_TOO_LARGE, Cause::Limit),
             (PATTERN_TOO_SLOW, Cause::Limit),
+            (TOO_BUSY, Cause::Limit),
+            (FLUSH_TOO_LARGE, Cause::Limit),
             (TOO_MANY_READS, Cause::Limit),
             (script_over_limit("is too long", "Shorten it"), Cause::Limit),
         ] {

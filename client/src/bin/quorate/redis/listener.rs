@@ -40,6 +40,8 @@ pub(crate) struct Listener {
     pub(crate) certificate: Option<HostTls>,
     /// The certificates for the connections to nodes.
     pub(crate) cluster_tls: Option<Tls>,
+    /// Whether those named a user when the proxy started.
+    pub(crate) has_certificate_of_user: bool,
     pub(crate) failed_handshakes: Cell<u64>,
     pub(crate) connections_max: u64,
     /// Unlike the count of the proxy, this includes connections during their handshake.

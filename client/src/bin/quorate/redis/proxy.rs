@@ -36,6 +36,12 @@ pub(crate) struct Settings {
     pub(crate) trusts_network: bool,
 }
 
+/// Whether a proxy that listens at this address has clients that need no login.
+pub(crate) fn trusts_some(address: SocketAddr, trusts_network: bool) -> bool {
+    let ip = address.ip().to_canonical();
+    trusts_network || ip.is_loopback() || ip.is_unspecified()
+}
+
 /// The two ends of a connection.
 #[derive(Clone, Copy)]
 pub(crate) struct Peer {

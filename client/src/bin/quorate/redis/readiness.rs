@@ -10,6 +10,7 @@ use quorate_tls::Credentials;
 
 use super::errors::is_unauthenticated;
 use super::listener::Listener;
+use super::proxy::trusts_some;
 use super::users::Users;
 
 /// The pause between two checks for the log.
@@ -66,12 +67,10 @@ pub(crate) async fn check_within(listener: &Listener, timeout: Duration) -> Resu
     if cluster_tls.as_ref().is_some_and(Credentials::is_out_of_date) {
         return Err(Obstacle::OutOfDate("--tls"));
     }
-    let ip = address.ip().to_canonical();
-    let trusts_some = proxy.settings.trusts_network || ip.is_loopback() || ip.is_unspecified();
-    let has_client_certificate = cluster_tls.as_ref().is_some_and(|tls| tls.expiry().is_some());
     // With --certificate, the proxy is meant for logins.
-    check_leader(&proxy.users, has_client_certificate && certificate.is_none(), timeout).await?;
-    let admits_some = trusts_some || certificate.is_some() && proxy.users.exist(timeout).await?;
+    check_leader(&proxy.users, listener.has_certificate_of_user && certificate.is_none(), timeout).await?;
+    let admits_some = trusts_some(*address, proxy.settings.trusts_network)
+        || certificate.is_some() && proxy.users.exist(timeout).await?;
     if admits_some { Ok(()) } else { Err(Obstacle::NoLogins) }
 }
 

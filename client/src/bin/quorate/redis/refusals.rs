@@ -36,7 +36,7 @@ const REASONS: [Reason; 15] = [
     Reason {
         cause: Cause::CrossSlot,
         label: "cross_slot",
-        remedy: "give keys that change together the same {tag}, or for a cache start the proxy with --split-across-slots",
+        remedy: "give keys that are used together the same {tag}, or for a cache start the proxy with --split-across-slots",
     },
     Reason {
         cause: Cause::Flush,
@@ -57,7 +57,7 @@ const REASONS: [Reason; 15] = [
     Reason {
         cause: Cause::Limit,
         label: "limit",
-        remedy: "keep keys within 4 KiB and values within 1 MiB, name the keys of scripts in KEYS, and let transactions and scripts do less at once. For the batches of a cache, start the proxy with --split-across-slots",
+        remedy: "keep keys within 4 KiB and values within 1 MiB, name the keys of scripts in KEYS, and let transactions and scripts do less at once. For the batches and flushes of a cache, start the proxy with --split-across-slots",
     },
     Reason {
         cause: Cause::Login,

@@ -19,7 +19,7 @@ const PUT_ASIDE: u8 = 0;
 /// Parses the command line. Its first argument is the program's name.
 pub(in crate::cli) fn parse(arguments: Vec<OsString>) -> Result<Arguments, clap::Error> {
     familiar::check(&arguments)?;
-    match quorate_command_line::arguments::parse(arguments.clone()) {
+    match quorate_command_line::arguments::parse::<Arguments>(arguments.clone()) {
         Err(error) if error.kind() == ErrorKind::InvalidSubcommand && !has_token(&error.to_string()) => {
             familiar::with_lower_case_command(&arguments)
                 .map_or_else(|| Err(familiar::advised(error, &arguments)), parse)
@@ -32,8 +32,16 @@ pub(in crate::cli) fn parse(arguments: Vec<OsString>) -> Result<Arguments, clap:
             Err(command.error(ErrorKind::InvalidValue, token::MISPLACED))
         }
         Err(error) => Err(familiar::advised(error, &arguments)),
-        Ok(parsed) => {
+        Ok(mut parsed) => {
             let has = |flag: &[u8]| arguments.iter().any(|argument| argument.as_bytes().starts_with(flag));
+            if let Command::Redis(redis) = &mut parsed.command
+                && !has(b"--tls")
+            {
+                match std::env::var_os("QUORATE_REDIS_TLS").filter(|directory| !directory.is_empty()) {
+                    Some(directory) => parsed.tls = Some(directory.into()),
+                    None => redis.inherits_tls = true,
+                }
+            }
             Ok(Arguments {
                 has_timeout: has(b"--timeout"),
                 has_servers: has(b"--servers") || std::env::var_os("QUORATE_SERVERS").is_some(),

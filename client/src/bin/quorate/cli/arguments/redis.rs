@@ -13,6 +13,9 @@ Examples:
   quorate redis --servers 10.0.0.1:7401,10.0.0.2:7401,10.0.0.3:7401
   quorate redis --listen 10.0.0.9:6379 --certificate host.pem --key host-key.pem
 
+Clients on this machine need no login, and get the proxy's own permissions. So it takes a token only from --token-file \
+or QUORATE_REDIS_TOKEN, and a user's certificate only from --tls or QUORATE_REDIS_TLS.
+
 The variable of an option without a value is `true` or `false`.")]
 pub(in crate::cli) struct RedisArguments {
     /// Where Redis clients connect; port 0 is any free port
@@ -33,8 +36,8 @@ pub(in crate::cli) struct RedisArguments {
     /// lets a pipeline run at all shards at once
     #[arg(long, env = "QUORATE_REDIS_ORDER", default_value = "connection", value_parser = ["connection", "slot"])]
     pub(in crate::cli) order: String,
-    /// Split MSET, and transactions without WATCH, if they are too large or span shards. They are then atomic
-    /// only for each slot, which is enough for a cache
+    /// Run in parts what is too large to be atomic, or spans the slots of shards: MGET, EXISTS, DEL, MSET,
+    /// transactions without WATCH, KEYS, DBSIZE and flushes. That is enough for a cache
     #[arg(long, env = "QUORATE_REDIS_SPLIT_ACROSS_SLOTS")]
     pub(in crate::cli) split_across_slots: bool,
     /// Allow FLUSHALL, and FLUSHDB in database 0. They also delete the keys and locks of Rust programs
@@ -46,6 +49,9 @@ pub(in crate::cli) struct RedisArguments {
     /// Serve /metrics, /livez and /readyz at this address, without TLS or a login
     #[arg(long, env = "QUORATE_REDIS_HTTP", value_name = "HOST:PORT", value_parser = address)]
     pub(in crate::cli) http: Option<SocketAddr>,
+    /// Whether the directory of `--tls`, if there is one, comes from QUORATE_TLS, and so was not meant for the proxy.
+    #[arg(skip)]
+    pub(in crate::cli) inherits_tls: bool,
 }
 
 /// The first address of a name. IPv4 comes first, as Redis clients dial 127.0.0.1 by default.

@@ -1,15 +1,21 @@
-//! Reloads the proxy's certificates and token from their files, by the same [rule](Rotation) as a node.
+//! The proxy's certificates and token. It reloads their files by the same [rule](Rotation) as a node.
+//!
+//! Clients without a login act as the proxy. So it takes no user from the variables that every command reads, as those
+//! are often an administrator's.
 
+use std::env;
 use std::fmt::Display;
 use std::future::pending;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_io::Timer;
-use quorate_tls::{Credentials, Rotation, TlsError};
+use quorate_tls::{Credentials, Owner, Rotation, Tls, TlsError};
 
-use crate::cli::token;
-use crate::redis::proxy::Proxy;
+use crate::cli::arguments::RedisArguments;
+use crate::cli::exit::{Exit, Failure};
+use crate::cli::token::{self, PROXY_VARIABLE, VARIABLE};
+use crate::redis::proxy::{Proxy, trusts_some};
 
 const RELOAD_PAUSE: Duration = Duration::from_secs(1);
 
@@ -18,6 +24,35 @@ struct TokenFile;
 impl Credentials for TokenFile {
     const CHANGED: &str = "the token file has changed: commands use the new token";
     const KEPT: &str = "the previous token stays in use";
+}
+
+/// Refuses a token that may have been meant for the proxy. To ignore it would fail the clients that rely on it.
+pub(super) fn check_token(redis: &RedisArguments, own: Option<&str>) -> Result<(), Failure> {
+    let has_inherited = env::var_os(VARIABLE).is_some_and(|token| !token.is_empty());
+    if own.is_some() || !has_inherited || !trusts_some(redis.listen, redis.trust_network) {
+        return Ok(());
+    }
+    let message = format!(
+        "the proxy does not take {VARIABLE}, as clients without a login would get its permissions: run \
+         '{VARIABLE}= quorate redis', or give it a token for those clients in {PROXY_VARIABLE} or --token-file"
+    );
+    Err(Failure::new(Exit::WrongUse, message))
+}
+
+/// Whose certificates the proxy may use for its connections to nodes.
+pub(super) fn tls_owner(redis: &RedisArguments) -> Owner {
+    if redis.inherits_tls { Owner::Anonymous } else { Owner::Client }
+}
+
+/// Loads the certificates for the connections to nodes. All their other faults were ruled out before.
+pub(super) fn load_cluster_tls(redis: &RedisArguments, directory: &Path) -> Result<Tls, Failure> {
+    Tls::load(directory, tls_owner(redis)).map_err(|error| {
+        let message = format!(
+            "{error}; the proxy takes no user from QUORATE_TLS, as clients without a login would get its \
+             permissions: name a directory without one, or lend this user with --tls or QUORATE_REDIS_TLS"
+        );
+        Failure::new(Exit::WrongUse, message)
+    })
 }
 
 /// Reloads certificates, if there are any. Never returns.

@@ -12,6 +12,7 @@ use std::rc::Rc;
 
 use async_io::Async;
 use futures_lite::FutureExt;
+use quorate_client::internal;
 use quorate_tls::{Credentials, HostTls, Owner, Tls, TlsError};
 use smol::{LocalExecutor, channel};
 
@@ -33,13 +34,15 @@ pub(super) async fn run(
     if arguments.shard.is_some() {
         return Err(Failure::new(Exit::WrongUse, "the proxy serves all shards: leave out --shard"));
     }
+    credentials::check_token(redis, token)?;
     let wrong = |error: TlsError| Failure::new(Exit::WrongUse, error.to_string());
     let files = redis.certificate.as_ref().zip(redis.key.as_ref());
     let certificate =
         files.map(|(file, key)| HostTls::load_at_start(file, key)).transpose().map_err(wrong)?;
     certificate.iter().flat_map(Credentials::warning).for_each(say);
-    let cluster_tls = arguments.tls.as_ref().map(|directory| Tls::load(directory, Owner::Client));
-    let cluster_tls = cluster_tls.transpose().map_err(wrong)?;
+    let directory = arguments.tls.as_deref();
+    let cluster_tls =
+        directory.map(|directory| credentials::load_cluster_tls(redis, directory)).transpose()?;
     let connections_max = listener::allow_connections();
     let socket = bind("--listen", redis.listen)?;
     let http = redis.http.map(|address| bind("--http", address)).transpose()?;
@@ -62,6 +65,8 @@ pub(super) async fn run(
         address: redis.listen,
         certificate,
         cluster_tls,
+        has_certificate_of_user: directory
+            .is_some_and(|directory| Tls::load(directory, Owner::Anonymous).is_err()),
         failed_handshakes: Cell::default(),
         connections_max,
         open: Cell::default(),
@@ -114,7 +119,10 @@ fn proxy(
     token: Option<&str>,
     warn: channel::Sender<String>,
 ) -> Result<Rc<Proxy>, Failure> {
-    let builder = super::builder(arguments, None).servers(&arguments.servers);
+    let mut builder = super::builder(arguments, None).servers(&arguments.servers);
+    if let Some(directory) = &arguments.tls {
+        builder = internal::tls_of(builder, directory, credentials::tls_owner(redis));
+    }
     let settings = Settings {
         order: if redis.order == "slot" { Order::Slot } else { Order::Connection },
         splitting: if redis.split_across_slots { Splitting::Allowed } else { Splitting::Forbidden },

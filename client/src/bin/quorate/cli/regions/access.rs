@@ -36,7 +36,7 @@ impl Access {
                     format!("{} has no {TOKEN} or {AUTHORITY} that can be read", directory.display());
                 return Err(Failure::new(Exit::WrongUse, message));
             }
-            token.map(|file| token::find(Some(&file))).transpose()?;
+            token.map(|file| token::find(Some(&file), token::VARIABLE)).transpose()?;
             authority.map(|_| check_tls(&directory)).transpose()?;
         }
         Ok(access)

@@ -1,17 +1,23 @@
-//! The commands on all keys of a database. No condition covers a range, so they are not atomic, and never part of a group.
+//! The commands that read the names of a database's keys. No condition covers a range, so they are never part of a group.
 
-use quorate_client::internal::{self, Deletion, FirstEntry};
-use quorate_client::{Client, Entries, Entry, ErrorKind, KeyRange};
+use std::collections::HashSet;
+use std::hash::{BuildHasher, RandomState};
+
+use quorate_client::internal;
+use quorate_client::{Client, Entries, Entry, KeyRange};
 use quorate_command_line::database::{Database, NAMESPACE};
 use quorate_protocol::limits::SCAN_ITEMS_MAX;
 use quorate_protocol::request::{Range, RangeEnd};
 use quorate_protocol::user::is_reserved;
 
+use super::flush;
 use super::session::Failure;
+use crate::redis::Splitting;
 use crate::redis::commands::pattern::{Pattern, ScanOptions, cursor_of};
-use crate::redis::commands::{Command, is, one_of};
+use crate::redis::commands::{Command, is};
 use crate::redis::engine::User;
-use crate::redis::errors::{NO_FLUSH, REPLY_TOO_LARGE, SYNTAX};
+use crate::redis::engine::changes::{self, Changes, Span};
+use crate::redis::errors::{CROSS_SLOT, REPLY_TOO_LARGE, TOO_BUSY};
 use crate::redis::overlay::type_name;
 use crate::redis::proxy::Proxy;
 use crate::redis::resp::Reply;
@@ -20,26 +26,16 @@ use crate::redis::resp::Reply;
 const AFTER_NAMESPACE: &[u8] = b"\xffredis0";
 
 pub(super) async fn answer(proxy: &Proxy, user: &User, command: &Command) -> Result<Reply, Failure> {
-    let client = &user.client;
     match command.name() {
         "scan" => scan(user, command).await,
-        "keys" => keys(proxy, client, command.database, &Pattern::new(&command[1])?).await,
-        "dbsize" => {
-            let mut count = 0;
-            for range in ranges(command.database, b"", None) {
-                let mut all = entries(client, range, SCAN_ITEMS_MAX);
-                while let Some(page) = all.next_page().await {
-                    count += page?.entries.len();
-                }
-            }
-            Ok(count.into())
-        }
-        _ => flush(proxy, client, command).await,
+        "keys" => keys(proxy, user, command.database, &Pattern::new(&command[1])?).await,
+        "dbsize" => count(proxy, user, command.database).await,
+        _ => flush::run(proxy, user, command).await,
     }
 }
 
 /// The keys of a database that begin with `prefix`, and follow the stored key `after`. Database 0 has a gap for the others.
-fn ranges(database: Database, prefix: &[u8], after: Option<&[u8]>) -> Vec<KeyRange> {
+pub(super) fn ranges(database: Database, prefix: &[u8], after: Option<&[u8]>) -> Vec<KeyRange> {
     let prefix = &database.stored(prefix)[..];
     if Database::of(prefix) != Some(database) {
         return Vec::new();
@@ -56,21 +52,21 @@ fn ranges(database: Database, prefix: &[u8], after: Option<&[u8]>) -> Vec<KeyRan
     below.into_iter().chain([range(AFTER_NAMESPACE, RangeEnd::Prefix(prefix))]).collect()
 }
 
-fn entries(client: &Client, range: KeyRange, items_per_page: usize) -> Entries {
+pub(super) fn entries(client: &Client, range: KeyRange, items_per_page: usize) -> Entries {
     client.scan(range).keys_only().items_per_page(items_per_page).entries()
 }
 
-/// The keys of the entries that match.
+/// The names of the entries that match.
 fn matching(
     database: Database,
     pattern: &Pattern,
     entries: impl IntoIterator<Item = Entry>,
-) -> Result<Vec<Reply>, Reply> {
+) -> Result<Vec<Vec<u8>>, Reply> {
     let mut keys = Vec::new();
     for Entry { key, .. } in entries {
         let name = &key[database.prefix().len()..];
         if !is_reserved(&key) && pattern.matches(name)? {
-            keys.push(Reply::bulk(name.to_vec()));
+            keys.push(name.to_vec());
         }
     }
     Ok(keys)
@@ -90,54 +86,88 @@ async fn scan(user: &User, command: &Command) -> Result<Reply, Failure> {
     let next = found.last().filter(|_| more).map_or(0, |last| user.cursors.add(before, last.key.clone()));
     let is_wanted = |entry: &Entry| of_type.is_none_or(|name| is(name, type_name(entry.kind)));
     let keys = matching(command.database, &pattern, found.into_iter().filter(is_wanted))?;
-    Ok(Reply::Array(vec![Reply::bulk(next.to_string()), Reply::Array(keys)]))
+    Ok(Reply::Array(vec![Reply::bulk(next.to_string()), keys.into_iter().map(Reply::bulk).collect()]))
 }
 
-async fn keys(
-    proxy: &Proxy,
-    client: &Client,
-    database: Database,
-    pattern: &Pattern,
-) -> Result<Reply, Failure> {
-    let mut keys = Vec::new();
+async fn keys(proxy: &Proxy, user: &User, database: Database, pattern: &Pattern) -> Result<Reply, Failure> {
+    let mut names = Vec::new();
     let mut bytes = 0;
+    let take = |page| {
+        let found = matching(database, pattern, page)?;
+        bytes += found.iter().map(|name| size_of::<Reply>() + name.len()).sum::<usize>();
+        names.extend(found);
+        Ok(bytes)
+    };
+    let changed = read_all(proxy, user, database, &pattern.prefix(), take).await?;
+    if !changed.is_empty() {
+        names.retain(|name| !changed.contains_key(&database.stored(name)[..]));
+        names.extend(matching(database, pattern, changed.into_values().flatten())?);
+        names.sort();
+    }
+    Ok(names.into_iter().map(Reply::bulk).collect())
+}
+
+async fn count(proxy: &Proxy, user: &User, database: Database) -> Result<Reply, Failure> {
+    // A change does not say whether its key was counted already. A hash of each key is enough to find that out.
+    let hasher = RandomState::new();
+    let mut counted = (proxy.settings.splitting == Splitting::Forbidden).then(Vec::new);
+    let mut count = 0;
+    let take = |page: Vec<Entry>| {
+        count += page.len();
+        // Without the hashes, the count is still right if no key changes.
+        if count * size_of::<u64>() > proxy.counts.room() {
+            counted = None;
+        }
+        let Some(counted) = &mut counted else { return Ok(0) };
+        counted.extend(page.iter().map(|entry| hasher.hash_one(&entry.key)));
+        Ok(size_of_val(&counted[..]))
+    };
+    let changed = read_all(proxy, user, database, b"", take).await?;
+    if !changed.is_empty() {
+        let hashes: HashSet<_> = changed.keys().map(|key| hasher.hash_one(key)).collect();
+        count -= counted.ok_or(TOO_BUSY)?.iter().filter(|hash| hashes.contains(hash)).count();
+        count += changed.values().flatten().count();
+    }
+    Ok(count.into())
+}
+
+/// Reads the keys that begin with `prefix`. `take` gets each page, and returns how many bytes it holds by then.
+///
+/// Returns the changes that bring all pages to one moment; none if the read may be split.
+async fn read_all(
+    proxy: &Proxy,
+    user: &User,
+    database: Database,
+    prefix: &[u8],
+    mut take: impl FnMut(Vec<Entry>) -> Result<usize, Reply>,
+) -> Result<Changes, Failure> {
+    let is_atomic = proxy.settings.splitting == Splitting::Forbidden;
+    let start = &database.stored(prefix)[..];
+    let mut span = Span::default();
     let mut held = proxy.counts.hold();
-    for range in ranges(database, &pattern.prefix(), None) {
-        let mut all = entries(client, range, SCAN_ITEMS_MAX);
-        while let Some(page) = all.next_page().await {
-            keys.extend(
-                matching(database, pattern, page?.entries)?.into_iter().inspect(|key| bytes += key.weight()),
-            );
+    for range in ranges(database, prefix, None) {
+        let mut all = entries(&user.client, range, SCAN_ITEMS_MAX);
+        while let Some(page) = all.next_page().await.transpose()? {
+            // The read has brought the layout up to date.
+            if is_atomic && changes::spans_shards(&user.layout(), start) {
+                return Err(CROSS_SLOT.into());
+            }
+            span.extend_to(page.token);
+            let bytes = take(page.entries)?;
             held.set(bytes);
             if bytes > proxy.counts.room() {
                 return Err(REPLY_TOO_LARGE.into());
             }
         }
     }
-    Ok(Reply::Array(keys))
-}
-
-async fn flush(proxy: &Proxy, client: &Client, command: &Command) -> Result<Reply, Failure> {
-    if command.len() > 2 || command.get(1).is_some_and(|mode| one_of(mode, &["sync", "async"]).is_none()) {
-        return Err(SYNTAX.into());
+    if !is_atomic || !span.has_entries() {
+        return Ok(Changes::new());
     }
-    let is_all = command.name() == "flushall";
-    if (is_all || command.database.number() == 0) && !proxy.settings.allows_flush {
-        return Err(NO_FLUSH.into());
-    }
-    let name =
-        if is_all { "FLUSHALL".into() } else { format!("FLUSHDB of database {}", command.database.number()) };
-    let log = |entry: FirstEntry| proxy.log(format!("{name}: {entry}"));
-    let deletion = Deletion::new(client);
-    for range in if is_all { vec![(..).into()] } else { ranges(command.database, b"", None) } {
-        let removed = deletion.delete(range, log).await;
-        deletion.unconfirmed().into_iter().for_each(log);
-        match removed {
-            Err(error) if error.kind() == ErrorKind::Retryable => {
-                return Err(Reply::error(format!("UNKNOWN some keys may have been removed: {error}")).into());
-            }
-            removed => removed?,
-        };
-    }
-    Ok(Reply::OK)
+    let mut changed = match changes::of_prefix(&user.client, &user.layout(), start, span).await {
+        Err(error) if changes::is_history_lost(&error) => return Err(TOO_BUSY.into()),
+        changed => changed?,
+    };
+    changed
+        .retain(|key, _| key.starts_with(start) && Database::of(key) == Some(database) && !is_reserved(key));
+    Ok(changed)
 }

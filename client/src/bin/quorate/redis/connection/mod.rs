@@ -1,6 +1,7 @@
 //! One connection: it takes the commands that have come, has them answered in order, and then takes the next.
 
 mod about;
+mod flush;
 mod key_space;
 mod login;
 mod outages;

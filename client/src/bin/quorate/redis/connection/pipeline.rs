@@ -14,7 +14,7 @@ use super::outages::Outages;
 use super::split::{self, MergePlan};
 use super::wait::Copies;
 use crate::redis::engine::{self, Destination, Job, UNITS_MAX, Unit, User};
-use crate::redis::errors::CROSS_SLOT;
+use crate::redis::errors::{CROSS_SLOT, REPLY_TOO_LARGE};
 use crate::redis::proxy::{Order, Proxy};
 use crate::redis::resp::Reply;
 
@@ -125,6 +125,10 @@ impl Pipeline {
         for (position, job) in positions.into_iter().rev() {
             if let Some(unit) = jobs[job].units.pop_back() {
                 match jobs[job].is_too_large && jobs[job].units.is_empty() {
+                    // The parts of a read share the limit of its reply.
+                    true if self.bytes_held > proxy.counts.room() && unit.is_read_command() => {
+                        self.answer(position.own, REPLY_TOO_LARGE);
+                    }
                     true => self.replace_with_parts(position, split::halve(unit)),
                     false => self.waiting.push_front((position, unit)),
                 }

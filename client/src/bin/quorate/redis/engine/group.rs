@@ -7,12 +7,12 @@ use quorate_client::internal::{self, Step};
 use quorate_client::{Client, Error, ErrorKind, Reason, Receipt, WriteResult, Written};
 use quorate_protocol::shard::slot_of;
 
+use super::changes::is_history_lost;
 use super::runner::{OverLimit, RunResult, Runner};
 use super::snapshot::{self, Reading};
 use super::tickets::Ticket;
 use super::{Destination, Job, Layout, Splitting, UNITS_MAX, Unit, User, direct};
-use crate::redis::commands::Keys;
-use crate::redis::errors::{REPLY_TOO_LARGE, TOO_MANY_READS, WRITE_TOO_LARGE};
+use crate::redis::errors::{REPLY_TOO_LARGE, TOO_BUSY, TOO_MANY_READS, WRITE_TOO_LARGE};
 use crate::redis::overlay::{Missed, Need, Snapshot, Wanted};
 use crate::redis::resp::{Bytes, Reply};
 
@@ -186,7 +186,11 @@ impl Group<'_> {
             GroupError::Failed(error) => units.len() == 1 && error.reason() == Reason::TooLarge,
             _ => false,
         };
-        is_too_large && self.user.common.splitting == Splitting::Allowed && units[0].has_parts(&self.layout)
+        is_too_large && self.may_divide(units[0])
+    }
+
+    fn may_divide(&self, unit: &Unit) -> bool {
+        self.user.common.splitting == Splitting::Allowed && unit.has_parts(&self.layout)
     }
 
     /// Reads and runs the units until no key is missed, and then writes their changes.
@@ -195,7 +199,7 @@ impl Group<'_> {
         if let [unit] = units
             && let Some(write) = direct::of(unit)
         {
-            return write.run(self).await;
+            return write.run(self, self.sharding(units)).await;
         }
         let mut needed = Wanted::with_capacity(units.len());
         add_wanted_keys(&mut needed, units.iter().flat_map(|unit| unit.keys_to_read()));
@@ -253,7 +257,7 @@ impl Group<'_> {
     ) -> Result<Snapshot, GroupError> {
         if !guessed.is_empty() {
             add_wanted_keys(guessed, needed.iter().map(|(key, need)| (key.clone(), *need)));
-            match snapshot::read(self.user, &self.client(), guessed, Reading::Atomic).await {
+            match snapshot::read(self.user, &self.client(), guessed, Reading::OneRequest).await {
                 Ok(Some(snapshot)) => return Ok(snapshot),
                 // A refused group of several units is halved first, so that the others keep their guesses.
                 Err(error) if error.kind() != ErrorKind::Refused || units.len() > 1 => {
@@ -262,15 +266,20 @@ impl Group<'_> {
                 _ => guessed.clear(),
             }
         }
-        // `MGET` and `EXISTS` need not be atomic if they cannot be.
+        // A write has a condition for each key that was read, so its keys have to fit into one request anyway.
         let reading = match units {
-            [Unit::Command(command)] if command.spec.keys == Keys::All && !command.may_write() => {
-                Reading::InPieces
-            }
-            _ => Reading::Atomic,
+            [unit] if !unit.may_write() && !self.may_divide(unit) => Reading::InPieces,
+            _ => Reading::OneRequest,
         };
-        let snapshot = snapshot::read(self.user, &self.client(), needed, reading).await?;
-        snapshot.ok_or(GroupError::OverLimit { unit: 0, reply: REPLY_TOO_LARGE })
+        let over_limit = |reply| GroupError::OverLimit { unit: 0, reply };
+        loop {
+            match snapshot::read(self.user, &self.client(), needed, reading).await {
+                Ok(snapshot) => return snapshot.ok_or(over_limit(REPLY_TOO_LARGE)),
+                Err(error) if !is_history_lost(&error) => return Err(error.into()),
+                Err(_) if Instant::now() > self.deadline => return Err(over_limit(TOO_BUSY)),
+                Err(_) => self.check_layout()?,
+            }
+        }
     }
 
     /// Writes what a run has changed, on the condition that what it has looked at is still the same.
@@ -285,7 +294,7 @@ impl Group<'_> {
             // Nothing has changed, so the group has taken effect at its read.
             return Ok(Answers { replies, ..Answers::default() });
         };
-        let sharding = self.sharding(runner, units);
+        let sharding = if runner.has_left_slot { Sharding::Forbidden } else { self.sharding(units) };
         // Dropping the ticket deletes it right after the write, so that both can share a sync.
         self.ticket = None;
         let written = match (self.write(steps, sharding).await, units) {
@@ -306,12 +315,10 @@ impl Group<'_> {
         Ok(Answers { replies, written: vec![(key.clone(), written.receipt)] })
     }
 
-    fn sharding(&self, runner: &Runner<'_>, units: &[&Unit]) -> Sharding {
+    fn sharding(&self, units: &[&Unit]) -> Sharding {
         // If shards are known, the units that do not suit them were refused before.
         let splitting = self.user.common.splitting;
-        match self.layout.is_sharded
-            || !runner.has_left_slot && units.iter().all(|unit| unit.suits_shards(splitting))
-        {
+        match self.layout.is_sharded || units.iter().all(|unit| unit.suits_shards(splitting)) {
             true => Sharding::Tolerated,
             false => Sharding::Forbidden,
         }

@@ -6,7 +6,7 @@
 //!
 //! | term | meaning |
 //! |---|---|
-//! | [`Unit`] | A command, a script, or a transaction from `MULTI` to `EXEC`. It is atomic, unless shards divide it, as they may `MGET` |
+//! | [`Unit`] | A command, a script, or a transaction from `MULTI` to `EXEC`. It is atomic, unless [`Splitting`] allows to divide it |
 //! | [`Destination`] | Where one request can go: the cluster, one of its shards, or a single slot |
 //! | [`Job`] | The next units of one connection for one destination, in order. A pipeline becomes rounds of one job for each destination |
 //! | group | The units, of one job or of several, that share one read and one write |
@@ -46,6 +46,7 @@
 //! until only the unit at fault fails. The job then returns to its connection with the first units answered, and the
 //! connection hands the rest over again.
 
+pub(super) mod changes;
 mod claims;
 mod direct;
 mod group;

@@ -3,22 +3,22 @@
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use futures_lite::future::try_zip;
-use quorate_client::{Client, Data, Entry, Error, ErrorKind, Index, Reason, internal};
+use quorate_client::{Client, Data, Entry, Error, Index, Reason, internal};
 use quorate_protocol::extension::{Expiry, Timestamp};
 
+use super::changes::{self, Span};
 use super::user::User;
 use crate::redis::overlay::{Need, Snapshot, Stored, Wanted};
 use crate::redis::resp::Bytes;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reading {
-    /// All keys are read at one moment.
-    Atomic,
-    /// The keys are read in pieces if they are too much for one request.
+    OneRequest,
+    /// The keys are read in pieces if they are too much for one request, and [brought](changes) to one moment.
     InPieces,
 }
 
-/// Reads the keys of a group. Returns none if they were read in pieces, and do not fit into the room of a connection.
+/// Reads the keys of a group at one moment. Returns none if they were read in pieces, and do not fit into the room of a connection.
 ///
 /// A request has all values or none, so this may make two at once. The one without values says what the keys are, and the
 /// other only adds the values of those revisions. If a write comes between them, a third takes everything.
@@ -69,14 +69,16 @@ async fn read_alike(
     let mut piece = wanted.len();
     let mut bytes = 0;
     let mut held = user.common.counts.hold();
+    let mut span = Span::default();
     let now = loop {
         piece = piece.min(wanted.len() - found.len());
         match internal::records(client, &wanted[found.len()..][..piece], values).await {
-            Err(error) if error.kind() == ErrorKind::Refused && may_split && piece > 1 => piece /= 2,
+            Err(error) if error.reason() == Reason::TooLarge && may_split && piece > 1 => piece /= 2,
             Err(error) => return Err(error),
             Ok(records) => {
                 bytes += records.found.iter().flatten().map(|entry| entry.value.len()).sum::<usize>();
                 found.extend(records.found);
+                span.extend_to(records.token);
                 held.set(bytes);
                 if may_split && bytes > user.common.counts.room() {
                     return Ok(None);
@@ -87,6 +89,20 @@ async fn read_alike(
             }
         }
     };
+    if span.has_entries() {
+        let mut changed = Box::pin(changes::of_keys(client, &user.layout(), keys, span)).await?;
+        for (key, entry) in keys.iter().zip(&mut found) {
+            if let Some(new) = changed.remove(&key[..]) {
+                *entry = new;
+            }
+        }
+    }
+    if piece < wanted.len() {
+        // The last read has made the leader remove only its own keys that were due.
+        found
+            .iter_mut()
+            .for_each(|entry| _ = entry.take_if(|entry| entry.expires_at.is_some_and(|time| time < now)));
+    }
     let stored = |Entry { revision, kind, value, expires_at, .. }| {
         let expiry = expires_at.map_or(Expiry::Never, |time| Expiry::At(timestamp(time)));
         Stored { revision, kind, value: values.then(|| value.into()), expiry }

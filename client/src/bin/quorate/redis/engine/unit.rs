@@ -33,7 +33,7 @@ pub(in crate::redis) struct Transaction {
     pub(in crate::redis) units: Vec<Unit>,
 }
 
-/// Whether `MSET` and transactions need to be atomic only for each slot: the flag `--split-across-slots`.
+/// Whether what cannot be atomic may run in parts, or has to fail: the flag `--split-across-slots`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Splitting {
     Allowed,
@@ -98,9 +98,8 @@ impl Unit {
     fn is_divisible(&self, splitting: Splitting) -> bool {
         match self {
             Self::Reply(_) => true,
-            // `MGET`, `EXISTS` and `DEL` are always atomic only for each slot.
-            Self::Command(command) if command.spec.keys == Keys::All => true,
             _ if splitting == Splitting::Forbidden => false,
+            Self::Command(command) if command.spec.keys == Keys::All => true,
             // An `MSET` with a key too many stays whole, so that it fails as a whole.
             Self::Command(command) => command.name() == "mset" && command.len() % 2 == 1,
             Self::Transaction(transaction) => {
@@ -123,6 +122,10 @@ impl Unit {
 
     pub(in crate::redis) fn may_write(&self) -> bool {
         self.commands().any(Command::may_write)
+    }
+
+    pub(in crate::redis) fn is_read_command(&self) -> bool {
+        matches!(self, Self::Command(command) if !command.may_write())
     }
 
     /// Whether the unit writes the same whatever its keys hold. Only the count of a `DEL` depends on them.
