@@ -43,7 +43,7 @@ fn main() -> Result<(), Error> {
     let client = Client::from_env()?;
     let mut keys = BTreeMap::new();
     // The first batch has the present keys, and no change after it is missed.
-    let batches = client.watch(starting_with(PREFIX)).require_leader().with_current().batches();
+    let batches = client.watch(starting_with(PREFIX)).with_current().batches();
     for batch in blocking::iter(batches) {
         match batch {
             Ok(events) => {

@@ -19,7 +19,7 @@ const JOB: u8 = 0;
 const CLAIM: u8 = 1;
 
 async fn work(queue: &Queue) -> Result<(), Error> {
-    let mut events = queue.watch().require_leader().with_current();
+    let mut events = queue.watch().with_current();
     while let Some(event) = events.next().await {
         match event? {
             Event::Set(Row { key: (id, JOB), .. }) => take(queue, id).await?,

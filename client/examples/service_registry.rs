@@ -36,7 +36,7 @@ async fn join(client: &Client, address: &str) -> Result<(), Error> {
 }
 
 async fn follow(client: &Client) -> Result<(), Error> {
-    let mut batches = client.watch(starting_with(SERVICE)).require_leader().with_current().batches();
+    let mut batches = client.watch(starting_with(SERVICE)).with_current().batches();
     let (mut instances, mut shown) = (BTreeMap::new(), None);
     while let Some(batch) = batches.next().await {
         match batch {

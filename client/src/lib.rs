@@ -151,7 +151,7 @@
 //! async fn work(client: &Client, queue: &Table<(i64, u8), String>) -> Result<(), Error> {
 //!     // This gives the rows that are there, then `Event::Current`, and then each change. If the history was lost
 //!     // meanwhile, it gives what differs, and a claim that has expired is `Deleted`.
-//!     let mut events = queue.watch().require_leader().with_current();
+//!     let mut events = queue.watch().with_current();
 //!     while let Some(event) = events.next().await {
 //!         let id = match event? {
 //!             Event::Set(Row { key: (id, JOB), .. }) => id,

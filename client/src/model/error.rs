@@ -32,8 +32,8 @@ const WRONG_TYPE: &str =
 /// How [`Error::HelloRefused`] begins if the client has met another cluster.
 const OTHER_CLUSTER: &str = "the node belongs to another cluster";
 
-/// What a stale watch says in [`Refusal::NotReady`].
-const STALE: &str = "it has no leader or lags behind it, so the watch may lack changes";
+/// Why a watch is stale although a node serves it.
+const STALE_NODE: &str = "its node has no leader, or lags behind it";
 
 pub(super) const NO_TOKEN: &str = "the access token does not have the form NAME.SECRET: give it as 'quorate users add' or 'new-token' has printed it";
 
@@ -86,6 +86,10 @@ pub enum Error {
         max = limits::WATCHES_MAX
     )]
     TooManyWatches,
+    /// A watch has found no current node in time, so it may lack changes. Holds the error with which it has failed to
+    /// reach any; none if a node serves it that has no leader, or lags behind it.
+    #[error("the watch is stale: {}", .0.as_ref().map_or_else(|| STALE_NODE.to_owned(), ToString::to_string))]
+    Stale(Option<Box<Error>>),
     /// The deadline passed, and the call has certainly changed nothing.
     #[error("the call did not succeed within its timeout, and nothing was changed")]
     Deadline,
@@ -278,15 +282,10 @@ impl Error {
         )))
     }
 
-    /// Returns the error of a watch that has found no node that is current.
-    pub(crate) fn stale() -> Self {
-        Self::Refused(Refusal::NotReady(STALE.into()))
-    }
-
-    /// Whether a watch that [requires a leader](crate::Watch::require_leader) reports that its node is stale. The
-    /// error is [retryable](ErrorKind::Retryable).
+    /// Whether a watch reports that it has found no current node, and so [may lack changes](crate::Watch#staleness).
+    /// The error is [retryable](ErrorKind::Retryable).
     pub fn is_stale(&self) -> bool {
-        matches!(self, Self::Refused(Refusal::NotReady(why)) if why == STALE)
+        matches!(self, Self::Stale(_))
     }
 
     /// Whether a shard has refused the call because it does not own its slots.
@@ -348,6 +347,7 @@ impl Error {
                 Reason::TooManyConnections
             }
             Self::HelloRefused { refusal: HelloRefusal::OtherFormation(_), .. } => Reason::ClusterReplaced,
+            Self::Stale(Some(cause)) => cause.reason(),
             Self::TooManyWatches => Reason::TooManyWatches,
             Self::Typed(_) => Reason::WrongType,
             Self::Closed => Reason::Closed,
@@ -362,7 +362,7 @@ impl Error {
     /// Returns what the caller can do about this error.
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::Unreachable(_) | Self::InFlight | Self::TooManyWatches | Self::Deadline => {
+            Self::Unreachable(_) | Self::InFlight | Self::TooManyWatches | Self::Stale(_) | Self::Deadline => {
                 ErrorKind::Retryable
             }
             Self::Refused(Refusal::NoQuorum { .. } | Refusal::Blocked(Obstacle::DiskStalled)) => {
@@ -489,7 +489,8 @@ mod tests {
         let replaced = HelloRefusal::OtherFormation(quorate_protocol::ClusterId([2; 16]));
         for (error, expected) in [
             (Error::Deadline, Reason::Unavailable),
-            (Error::stale(), Reason::Unavailable),
+            (Error::Stale(None), Reason::Unavailable),
+(Error::Stale(Some(Error::Unreachable(crowded.text()).into())), Reason::TooManyConnections),
             (Error::Unreachable(LinkError::at("moved:1", "it broke").text()), Reason::Unavailable),
             (Refusal::NotReady(reason::no_credentials().to_string()).into(), Reason::Unavailable),
             (Error::bad_answer_to_write(None), Reason::OutcomeUnknown),

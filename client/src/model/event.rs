@@ -35,8 +35,7 @@ pub enum Event {
     /// recovered from a lost history. The keys are no snapshot: for that, take
     /// [`batches`](crate::Events::batches).
     Current,
-    /// The watch is current again after a retryable error. Only a watch that
-    /// [requires a leader](crate::Watch::require_leader) says this.
+    /// The watch is current again after a retryable error.
     Resumed,
 }
 

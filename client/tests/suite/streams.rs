@@ -178,10 +178,8 @@ fn a_watch_behind_a_token_of_the_future_says_that_the_replicas_are_not_there_yet
     sim.run(client.ping()).unwrap(); // After this, the watch need not wait for a connection.
     let watch = client.with_deadline(Duration::from_millis(500)).watch(prefix(b""));
     let error = sim.run(watch.after("q1-3-ff".parse().unwrap()).next()).unwrap().unwrap_err();
-    assert_eq!(
-        (&error, error.kind()),
-        (&Error::Refused(Refusal::Behind { applied: 7 }), ErrorKind::Retryable)
-    );
+    let cause = Error::Refused(Refusal::Behind { applied: 7 });
+    assert_eq!((&error, error.kind()), (&Error::Stale(Some(cause.into())), ErrorKind::Retryable));
     let told = server.deadlines_ms(|operation| matches!(operation, Operation::Watch { .. }));
     assert!(told.iter().all(|ms| (1..500).contains(ms)), "until when a server may wait to begin: {told:?}");
 }

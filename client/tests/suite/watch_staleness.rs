@@ -1,4 +1,4 @@
-//! Tests of `require_leader`: when a watch reports that it is stale, and that it is current again.
+//! Tests of when a watch reports that it is stale, and that it is current again.
 
 use std::cell::{Cell, RefCell};
 use std::io::{BufRead, BufReader};
@@ -30,6 +30,8 @@ const LONG: Duration = Duration::from_secs(15);
 #[derive(Default)]
 struct Node {
     is_stale: Cell<bool>,
+    /// Whether the node reads nothing, as if the network were down.
+    is_silent: Cell<bool>,
     /// Whether the client's questions for the leader get an answer.
     shows_leader: Cell<bool>,
     /// The number of entries after entry 10. Each has set the key `a`.
@@ -47,8 +49,9 @@ impl Node {
     }
 
     async fn serve(&self, connection: Rc<Connection>) {
+        self.wait_while(true).await;
         connection.welcome().await;
-        while let Some(body) = connection.request().await {
+        while let Some(body) = self.request(&connection).await {
             let Ok(Request { id, operation, .. }) = parse(&body) else {
                 connection.answer(extension_id(&body), unsupported());
                 continue;
@@ -70,6 +73,26 @@ impl Node {
                 }
                 _ if self.shows_leader.get() => connection.answer(id, value(self.last(), b"")),
                 _ => connection.answer(id, not_leader(None)),
+            }
+        }
+    }
+
+    async fn wait_while(&self, is_silent: bool) {
+        while self.is_silent.get() == is_silent {
+            Timer::after(Duration::from_millis(10)).await;
+        }
+    }
+
+    /// Returns the next request. A silence also holds up the answers to pings.
+    async fn request(&self, connection: &Connection) -> Option<Vec<u8>> {
+        loop {
+            self.wait_while(true).await;
+            let silence = async {
+                self.wait_while(false).await;
+                None
+            };
+            if let Some(request) = or(silence, async { Some(connection.request().await) }).await {
+                return request;
             }
         }
     }
@@ -111,15 +134,58 @@ fn assert_stale<T: std::fmt::Debug>(item: Option<Result<T, Error>>) {
 }
 
 #[test]
-fn a_stale_watch_waits_in_silence_unless_it_requires_a_leader() {
+fn a_watch_that_is_cut_off_from_all_nodes_is_stale_although_calls_keep_its_connection_open() {
+    for has_calls in [false, true] {
+        let (sim, node, client) = Node::start();
+        let mut events = client.watch(..).events();
+        sim.run(events.begin()).unwrap();
+        node.is_silent.set(true);
+        let calls = async {
+            if has_calls {
+                loop {
+                    client.get("a").deadline(LONG).await.unwrap_err();
+                }
+            }
+            std::future::pending().await
+        };
+        let began = sim.now();
+        let report = sim.run(or(events.next(), calls));
+        assert!(sim.now() - began <= 3 * TIMEOUT, "{:?}", sim.now() - began);
+        assert_stale(report);
+        assert_stale(next(sim, &mut events, LONG));
+        node.is_silent.set(false);
+        let mut later = (0..5).filter_map(|_| next(sim, &mut events, LONG)?.ok());
+        assert_eq!(later.next(), Some(Event::Resumed));
+    }
+}
+
+#[test]
+fn a_watch_outlasts_a_short_silence_and_a_short_election_even_with_a_tiny_timeout() {
     let (sim, node, client) = Node::start();
+    let mut events = client.with_deadline(TIMEOUT / 20).watch(..).events();
+    sim.run(events.begin()).unwrap();
+    for (is_silent, is_stale) in [(true, false), (false, true)] {
+        node.is_silent.set(is_silent);
+        node.set_stale(is_stale);
+        assert_eq!(next(sim, &mut events, TIMEOUT * 2 / 5), None);
+        node.is_silent.set(false);
+        node.set_stale(false);
+        node.write();
+        assert!(matches!(next(sim, &mut events, LONG), Some(Ok(Event::Set(_)))));
+        assert_eq!(next(sim, &mut events, LONG), None);
+    }
+}
+
+#[test]
+fn the_holders_of_a_lock_are_stale_like_a_watch_and_then_repeat_the_holder() {
+    let (sim, node, client) = Node::start();
+    let mut holders = client.lock("a").holders();
+    assert_eq!(next(sim, &mut holders, LONG), Some(Ok(None)));
     node.set_stale(true);
-    let mut events = client.watch(..).events();
-    assert_eq!(next(sim, &mut events, LONG), None);
+    assert_stale(next(sim, &mut holders, LONG));
     node.set_stale(false);
-    node.write();
-    assert!(matches!(next(sim, &mut events, LONG), Some(Ok(Event::Set(_)))));
-    assert_eq!(next(sim, &mut events, LONG), None);
+    assert_eq!(next(sim, &mut holders, LONG), Some(Ok(None)));
+    assert_eq!(next(sim, &mut holders, LONG), None);
 }
 
 #[test]
@@ -128,7 +194,7 @@ fn a_stale_watch_says_so_after_each_timeout_and_goes_on_without_a_gap() {
     for shows_leader in [false, true] {
         let (sim, node, client) = Node::start();
         node.shows_leader.set(shows_leader);
-        let mut watch = client.watch(..).require_leader();
+        let mut watch = client.watch(..);
         assert_eq!(next(sim, &mut watch, LONG), None, "an idle watch is not stale");
         node.set_stale(true);
         for _ in 0..3 {
@@ -149,7 +215,7 @@ fn a_stale_watch_says_so_after_each_timeout_and_goes_on_without_a_gap() {
 #[test]
 fn elections_that_are_shorter_than_the_timeout_report_nothing() {
     let (sim, node, client) = Node::start();
-    let mut events = client.watch(..).require_leader().events();
+    let mut events = client.watch(..).events();
     sim.run(events.begin()).unwrap();
     for _ in 0..3 {
         node.set_stale(true);
@@ -166,7 +232,7 @@ fn a_watch_says_once_that_it_is_current_again_although_nothing_changes() {
     for shows_leader in [false, true] {
         let (sim, node, client) = Node::start();
         node.set_stale(true);
-        let mut events = client.watch(..).require_leader().events();
+        let mut events = client.watch(..).events();
         (0..3).for_each(|_| assert_stale(next(sim, &mut events, LONG)));
         node.set_stale(false);
         node.shows_leader.set(shows_leader);
@@ -178,7 +244,7 @@ fn a_watch_says_once_that_it_is_current_again_although_nothing_changes() {
 #[test]
 fn changes_from_a_node_that_lags_do_not_hide_that_it_is_stale() {
     let (sim, node, client) = Node::start();
-    let mut events = client.watch(..).require_leader().events();
+    let mut events = client.watch(..).events();
     sim.run(events.begin()).unwrap();
     let mut reports = 0;
     for _ in 0..10 {
@@ -196,7 +262,7 @@ fn changes_from_a_node_that_lags_do_not_hide_that_it_is_stale() {
 fn a_report_in_the_middle_of_a_batch_does_not_split_it() {
     let (sim, node, client) = Node::start();
     node.set_stale(true);
-    let mut batches = client.watch(..).require_leader().with_current().batches();
+    let mut batches = client.watch(..).with_current().batches();
     assert_stale(next(sim, &mut batches, LONG));
     node.set_stale(false);
     assert_eq!(next(sim, &mut batches, LONG), None, "the first page is older than the last");
@@ -210,12 +276,12 @@ fn a_report_in_the_middle_of_a_batch_does_not_split_it() {
 }
 
 #[test]
-fn the_watch_of_a_table_requires_a_leader_whichever_call_comes_first() {
+fn the_watch_of_a_table_and_its_batches_report_that_they_are_stale() {
     let (sim, node, client) = Node::start();
     node.set_stale(true);
     let (table, after) = (client.table::<u8, u8>("t"), "q1-3-a".parse().unwrap());
-    assert_stale(next(sim, &mut table.watch().require_leader().after(after), LONG));
-    let mut batches = table.watch().after(after).require_leader().batches();
+    assert_stale(next(sim, &mut table.watch().after(after), LONG));
+    let mut batches = table.watch().after(after).batches();
     assert_stale(next(sim, &mut batches, LONG));
     node.set_stale(false);
     assert_eq!(next(sim, &mut batches, LONG), Some(Ok(vec![Ok(table::Event::Resumed)])));
@@ -227,7 +293,7 @@ fn one_shard_without_a_majority_makes_a_watch_stale_and_the_others_go_on() {
     let mut shards = builder(3).start_shards(2).unwrap();
     let keys = [1, 2].map(|shard| key_in(&shards, shard));
     let client = connect(&shards[0]);
-    let mut events = client.with_deadline(TIMEOUT).watch(..).require_leader().with_current();
+    let mut events = client.with_deadline(TIMEOUT).watch(..).with_current();
     let mut events = iter(&mut events);
     events.find(|event| *event == Ok(Event::Current));
     let lost: Vec<_> = shards[1].nodes().take(2).collect();

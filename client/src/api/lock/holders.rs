@@ -39,7 +39,8 @@ impl Holder {
 }
 
 /// The holder of a lock, and then each change of it: an endless [`Stream`]. None means that the lock is free.
-/// Renewals are not reported. The errors are those of [`Events`].
+/// Renewals are not reported. The errors are those of [`Events`]. When the stream is current again after one, it repeats
+/// the holder.
 ///
 /// ```no_run
 /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -89,7 +90,8 @@ impl Stream for Holders {
                 Event::Set(entry) => Some(Holder::of(&entry.value)),
                 Event::Deleted { .. } | Event::Expired { .. } => None,
                 Event::Current => self.told.clone().flatten(),
-                Event::Resumed => continue,
+                // The application may have stopped trusting the holder at the error.
+                Event::Resumed => return Poll::Ready(Some(Ok(self.told.clone().flatten()))),
             };
             if self.told.as_ref() != Some(&holder) {
                 self.told = Some(holder.clone());

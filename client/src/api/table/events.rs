@@ -34,7 +34,7 @@ pub enum Event<K, V> {
     },
     /// All rows have been reported, and changes follow. Only [`Events::with_current`] says this.
     Current,
-    /// The watch is current again after a retryable error. Only [`Events::require_leader`] says this.
+    /// The watch is current again after a retryable error.
     Resumed,
 }
 
@@ -48,7 +48,7 @@ pub enum Event<K, V> {
 /// use quorate_client::ErrorKind;
 /// use quorate_client::table::Event;
 ///
-/// let mut events = client.table::<u64, String>("jobs").watch().require_leader().with_current();
+/// let mut events = client.table::<u64, String>("jobs").watch().with_current();
 /// while let Some(event) = events.next().await {
 ///     match event {
 ///         Ok(Event::Set(job)) => println!("job {}: {}", job.key, job.value),
@@ -88,11 +88,6 @@ impl<K: Key, V> Events<K, V> {
         Self { events: self.watch().after_position(position).events(), ..self }
     }
 
-    /// Reports when the watch is stale, as [`Watch::require_leader`] does.
-    pub fn require_leader(self) -> Self {
-        Self { events: self.events.requiring_leader(), ..self }
-    }
-
     /// Returns the events in whole batches, as [`crate::Events::batches`] does.
     pub fn batches(self) -> Batches<K, V> {
         Batches { table: self.table, batches: self.events.batches() }
@@ -119,8 +114,7 @@ impl<K: Key, V> Events<K, V> {
     }
 
     fn watch(&self) -> Watch {
-        let watch = self.table.client.watch(self.range.clone());
-        if self.events.requires_leader() { watch.require_leader() } else { watch }
+        self.table.client.watch(self.range.clone())
     }
 }
 

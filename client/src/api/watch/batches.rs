@@ -37,7 +37,7 @@ use crate::{Error, Event, Events, SessionToken, WatchPosition};
 /// use quorate_client::{ErrorKind, starting_with};
 ///
 /// let mut settings = std::collections::BTreeMap::new();
-/// let mut batches = client.watch(starting_with("db/")).require_leader().with_current().batches();
+/// let mut batches = client.watch(starting_with("db/")).with_current().batches();
 /// while let Some(batch) = batches.next().await {
 ///     match batch {
 ///         Ok(events) => {

@@ -31,7 +31,7 @@ use crate::{Error, Event, SessionToken, WatchPosition};
 /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
 /// use quorate_client::{ErrorKind, Event, starting_with};
 ///
-/// let mut events = client.watch(starting_with("service/")).require_leader().with_current();
+/// let mut events = client.watch(starting_with("service/")).with_current();
 /// while let Some(event) = events.next().await {
 ///     match event {
 ///         Ok(Event::Set(entry)) => println!("{} is up", entry.key.escape_ascii()),
@@ -68,19 +68,6 @@ impl Events {
         Self { feed, current, owes_resumed: false, resumption: None }
     }
 
-    /// Like [`Watch::require_leader`](crate::Watch::require_leader), for a watch that has not begun.
-    pub(crate) fn requiring_leader(self) -> Self {
-        let subject = self.feed.subject.requiring_leader();
-        match self.current {
-            Some(_) => Self::with_current(subject),
-            None => Self::of_changes(subject, self.feed.resume_point()),
-        }
-    }
-
-    pub(crate) fn requires_leader(&self) -> bool {
-        self.feed.subject.requires_leader
-    }
-
     /// Turns the watch into one that returns its events in whole batches. After each batch, a copy of the range is
     /// in a state that the cluster had.
     pub fn batches(self) -> Batches {
@@ -90,7 +77,7 @@ impl Events {
     /// Begins the watch now, as [`Watch::begin`](crate::Watch::begin) does.
     pub async fn begin(&mut self) -> Result<(), Error> {
         let begun = std::future::poll_fn(|cx| self.feed.poll_begin(cx)).await;
-        self.owes_resumed |= begun.is_err() && self.requires_leader();
+        self.owes_resumed |= begun.is_err();
         begun
     }
 
@@ -148,7 +135,7 @@ impl Stream for Events {
         };
         match &next {
             Poll::Pending => return self.poll_resumed(cx).map(|()| Some(Ok(Event::Resumed))),
-            Poll::Ready(Some(Err(_))) => self.owes_resumed = self.requires_leader(),
+            Poll::Ready(Some(Err(_))) => self.owes_resumed = true,
             Poll::Ready(_) => {}
         }
         next

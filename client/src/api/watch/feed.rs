@@ -2,8 +2,7 @@
 //!
 //! A replica that knows that it is stale says so with a page that repeats the watch's position. The watch then moves
 //! as soon as a leader answers. Without a leader no replica has more, so it stays. Replicas before release 0.1.4
-//! say nothing, and the watch has to [guess](WatchState::is_stuck). [`Staleness`] tells the application, if that has
-//! asked for it.
+//! say nothing, and the watch has to [guess](WatchState::is_stuck). [`Staleness`] tells the application.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -43,15 +42,9 @@ pub(super) struct Subject {
     pub(super) range: OwnedRange,
     /// An error if the range or key is not valid.
     pub(super) is_right: Result<(), InvalidRequest>,
-    pub(super) requires_leader: bool,
 }
 
 impl Subject {
-    pub(super) fn requiring_leader(&self) -> Arc<Self> {
-        let (client, range) = (self.client.clone(), self.range.borrowed().into());
-        Arc::new(Self { client, range, is_right: self.is_right.clone(), requires_leader: true })
-    }
-
     pub(super) fn slots(&self) -> Slots {
         Slots::of_range(&self.range.borrowed())
     }
@@ -73,8 +66,8 @@ pub(super) struct Feed {
     has_begun: bool,
     /// Whether some changes of a log entry were returned, and others are still to be.
     pub(super) is_within_entry: bool,
-    /// None unless the watch requires a leader. It is not in `state`, as a report must not wait for `waiting`.
-    staleness: Option<Box<Staleness>>,
+    /// This is not in `state`, as a report must not wait for `waiting`.
+    staleness: Box<Staleness>,
 }
 
 /// Waits for a page of changes, and returns the state that holds them.
@@ -135,7 +128,7 @@ impl Feed {
             Some(AtShard { shared, owned, target }) => (shared, Some(owned), target),
             None => (subject.client.handle.shared.clone(), None, Target::Any),
         };
-        let staleness = subject.requires_leader.then(|| Staleness::new(subject.client.deadline).into());
+        let staleness = Box::new(Staleness::new(subject.client.deadline));
         let state = WatchState {
             is_stale: false,
             has_advanced: false,
@@ -173,9 +166,9 @@ impl Feed {
         self.state.as_ref().is_some_and(|state| !state.changes.is_empty())
     }
 
-    /// Since when replicas have served a watch that requires a leader without a warning.
+    /// Since when replicas have served the watch without a warning.
     pub(super) fn quiet_since(&self) -> Option<Instant> {
-        self.staleness.as_ref()?.quiet_since()
+        self.staleness.quiet_since()
     }
 
     pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Report, Error>> {
@@ -190,9 +183,7 @@ impl Feed {
             }
             // Pages come first, because one that is waiting may show that the replica has caught up.
             let page = self.poll_page(cx)?;
-            if let Some(Poll::Ready(error)) =
-                self.staleness.as_mut().map(|staleness| staleness.poll_report(cx))
-            {
+            if let Poll::Ready(error) = self.staleness.poll_report(cx) {
                 return Poll::Ready(Err(error));
             }
             ready!(page);
@@ -208,9 +199,7 @@ impl Feed {
         }
         let waiting = self.waiting.as_mut().expect("either `state` or `waiting` is set");
         let (state, page) = ready!(waiting.as_mut().poll(cx));
-        if let Some(staleness) = &mut self.staleness {
-            staleness.note(state.parts.is_some(), state.is_stale);
-        }
+        self.staleness.note(state.parts.is_some(), state.is_stale);
         (self.state, self.waiting) = (Some(state), None);
         self.has_begun |= page.is_ok();
         Poll::Ready(page)
@@ -247,8 +236,7 @@ impl WatchState {
             if !self.is_stale {
                 return future::pending().await;
             }
-            let retry =
-                if self.subject.requires_leader { Timer::after(RETRY_INTERVAL) } else { Timer::never() };
+            let retry = Timer::after(RETRY_INTERVAL);
             let leader = async {
                 loop {
                     Timer::after(self.pauses.next_pause()).await;

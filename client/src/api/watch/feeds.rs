@@ -93,7 +93,7 @@ impl Feeds {
         }
     }
 
-    /// Since when all shards have served a watch that requires a leader without a warning.
+    /// Since when all shards have served the watch without a warning.
     pub(super) fn quiet_since(&self) -> Option<Instant> {
         match &self.stage {
             Stage::Plain(feed) => feed.quiet_since(),
@@ -148,12 +148,18 @@ impl Feeds {
         Poll::Ready(None)
     }
 
-    /// Ends the watch, unless it can be polled again after this error.
+    /// Returns the error for the application. Ends the watch, unless it can be polled again after this error.
     pub(super) fn fail(&mut self, error: Error) -> Error {
-        if error.kind() != ErrorKind::Retryable {
-            (self.stage, self.end) = (Stage::Finding(self.resume_point(), None), Some(error.clone()));
+        match error {
+            // The client's own limits say nothing about the cluster.
+            Error::Stale(_) | Error::TooManyWatches | Error::InFlight => error,
+            _ if error.kind() == ErrorKind::Retryable => Error::Stale(Some(error.into())),
+            _ => {
+                self.stage = Stage::Finding(self.resume_point(), None);
+                self.end = Some(error.clone());
+                error
+            }
         }
-        error
     }
 }
 

@@ -32,11 +32,22 @@ use feeds::Feeds;
 /// buffer of 4 MiB overflows because the application takes the changes too slowly. The watch makes progress
 /// only while it is polled. It begins at the first [`next`](Self::next), or at [`begin`](Self::begin).
 ///
-/// While no replica has a leader, the watch waits without an error, unless it [requires one](Self::require_leader).
-///
 /// In a sharded cluster the watch follows its keys from shard to shard. Only the changes of one slot keep their order.
 ///
 /// To get the keys that are there and then their changes, use [`with_current`](Self::with_current).
+///
+/// # Staleness
+///
+/// A watch tells "unchanged" from "cut off". It leaves a node that is silent, or says that it is two election timeouts
+/// behind. If it then finds no current node within the client's timeout, it returns a [retryable](crate::ErrorKind)
+/// error for which [`Error::is_stale`] holds. The error repeats after each further timeout. So an election that is
+/// shorter than the timeout, or than a second, reports nothing. In a sharded cluster, one stale shard is enough for the
+/// error, and the changes of the others still come. Only the first [batch](Events::batches), and the one after a move
+/// of slots, wait for that shard.
+///
+/// Poll the watch again after the error: it goes on without a gap. After any retryable error, [`Events`] say
+/// [`Resumed`](crate::Event::Resumed) once a node has served the watch for 1.5 s without being stale, even if
+/// nothing has changed. Changes may come before that.
 ///
 /// # Cost
 ///
@@ -53,13 +64,11 @@ use feeds::Feeds;
 /// - [`Refusal::HistoryLost`](crate::Refusal::HistoryLost): replicas keep only the latest changes, and no
 ///   reachable replica still has those that come next. A replica that cannot be reached is first tried until the
 ///   client's timeout. If one is behind or not ready, the error is a retryable one instead.
-/// - [`Refusal::Behind`](crate::Refusal::Behind): the watch starts after a token, and no replica has applied
-///   the log up to there within the client's timeout. The timeout applies whenever the watch starts or
-///   moves to another replica.
+/// - [`Error::Stale`]: no current replica serves the watch. The timeout applies whenever the watch starts or moves to
+///   another replica. If it starts after a token that no replica has reached, the cause is
+///   [`Refusal::Behind`](crate::Refusal::Behind).
 /// - [`Error::TooManyWatches`]: each replica accepts 10,000 watches of one client, clones included (64
 ///   before release 0.1.2), and none accepts one more. Drop another watch, then poll this one again.
-/// - [`Error::Unreachable`]: a replica cannot be reached, and the others accept no more watches of this
-///   client.
 ///
 /// ```no_run
 /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -81,13 +90,13 @@ pub struct Watch(Feeds);
 
 impl Watch {
     pub(crate) fn new(client: Client, range: Range<'_>) -> Self {
-        Self::of(Subject { client, range: range.into(), is_right: range.check(), requires_leader: false })
+        Self::of(Subject { client, range: range.into(), is_right: range.check() })
     }
 
     pub(crate) fn of_key(client: Client, key: &[u8]) -> Self {
         let end = [key, &[0]].concat();
         let range = Range { start: key, end: RangeEnd::Before(&end) };
-        Self::of(Subject { client, range: range.into(), is_right: check_key(key), requires_leader: false })
+        Self::of(Subject { client, range: range.into(), is_right: check_key(key) })
     }
 
     fn of(subject: Subject) -> Self {
@@ -107,25 +116,6 @@ impl Watch {
     /// Starts the watch where another one of the same range [was](Self::position).
     pub fn after_position(self, position: WatchPosition) -> Self {
         Self(Feeds::new(self.0.subject, Detail::Values, Some(position.0)))
-    }
-
-    /// Makes the watch report when it is stale, so that you can tell "unchanged" from "cut off". Call this before the
-    /// watch begins. It also holds for [`events`](Self::events) and [`with_current`](Self::with_current).
-    ///
-    /// A node says that it is stale when it is two election timeouts behind, for example because it is cut off from the
-    /// majority. If the watch then finds no current node within the client's timeout, it returns a
-    /// [retryable](crate::ErrorKind) error for which [`Error::is_stale`] holds. The error repeats after each further
-    /// timeout, at most once a second. So an election that is shorter than the timeout reports nothing. In a sharded
-    /// cluster, one stale shard is enough for the error, and the changes of the others still come. Only the first
-    /// [batch](Events::batches), and the one after a move of slots, wait for that shard.
-    ///
-    /// Poll the watch again after the error: it goes on without a gap. After any retryable error, [`Events`] say
-    /// [`Resumed`](crate::Event::Resumed) once a node has served the watch for 1.5 s without being stale, even if
-    /// nothing has changed. Changes may come before that.
-    ///
-    /// Nodes before release 0.1.4 do not say that they are stale.
-    pub fn require_leader(self) -> Self {
-        Self(Feeds::new(self.0.subject.requiring_leader(), Detail::Values, self.0.resume_point()))
     }
 
     /// Turns the watch into one that says more: the deadline and the kind of each value, and whether a key was

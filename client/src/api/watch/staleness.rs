@@ -1,4 +1,4 @@
-//! [`Staleness`]: decides when a watch that requires a leader reports that it is stale.
+//! [`Staleness`]: decides when a watch reports that its replica is stale.
 //!
 //! A stale replica warns its watches, but no replica says that it is current. So a watch counts as current once a
 //! replica has served it for [`QUIET_MIN`] without a warning. One page proves nothing: a stale replica accepts
@@ -18,6 +18,10 @@ pub(super) const QUIET_MIN: Duration = Duration::from_millis(1500);
 /// that its replica is current again, if the client cannot reach the leader and no entry follows.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The least time before a report. An application with a very short timeout must neither hear of each election, nor
+/// spin when it polls again at once.
+const REPORT_DELAY_MIN: Duration = Duration::from_secs(1);
+
 pub(super) struct Staleness {
     timeout: Duration,
     is_warned: bool,
@@ -29,7 +33,7 @@ pub(super) struct Staleness {
 
 impl Staleness {
     pub(super) fn new(timeout: Duration) -> Self {
-        Self { timeout, is_warned: false, quiet_since: None, report: None }
+        Self { timeout: timeout.max(REPORT_DELAY_MIN), is_warned: false, quiet_since: None, report: None }
     }
 
     pub(super) fn quiet_since(&self) -> Option<Instant> {
@@ -54,8 +58,7 @@ impl Staleness {
     pub(super) fn poll_report(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
         let Some(report) = self.report.as_mut().filter(|_| self.is_warned) else { return Poll::Pending };
         ready!(Pin::new(&mut *report).poll(cx));
-        // Applications poll again at once, so a very short timeout must not make them spin.
-        *report = Timer::after(self.timeout.max(RETRY_INTERVAL));
-        Poll::Ready(Error::stale())
+        *report = Timer::after(self.timeout);
+        Poll::Ready(Error::Stale(None))
     }
 }

@@ -515,6 +515,7 @@ impl DeadlineTimer {
                 state.expire(now, &mut self.wakers);
                 match state.check_liveness(now) {
                     ServerState::Suspected => self.silence_to_report = Some(state.receive_count),
+                    ServerState::Overdue => state.end_watches(&self.link.address, &mut self.wakers),
                     server_state => is_gone |= server_state == ServerState::Gone,
                 }
                 state.wake_at = state.next_wake_at();

@@ -3,7 +3,7 @@
 //! A machine that loses power does not close its connections, and neither does a suspended process. So a server that
 //! is silent although it owes answers gets a ping. If that stays unanswered, the client
 //! [looks further](crate::cluster::silence). It closes the connection only once no call waits there, or a new
-//! connection works, or after [`SILENCE_MAX`].
+//! connection works, or after [`SILENCE_MAX`]. Watches leave it sooner, so that they can report that they are stale.
 //!
 //! This module is pure logic. The link's task runs it regularly while the server owes an answer.
 
@@ -47,6 +47,8 @@ pub(super) enum ServerState {
     Silent,
     /// The server does not answer the ping, and a call waits. This state is reported once for each silence.
     Suspected,
+    /// The server would be gone, but calls still wait for it. Watches do not. This is reported once for each silence.
+    Overdue,
     Gone,
 }
 
@@ -76,6 +78,7 @@ pub(super) struct Liveness {
 struct Silence {
     since: Instant,
     is_suspected: bool,
+    is_overdue: bool,
     /// If the server has accepted another connection meanwhile: how long its last welcome has taken.
     welcome_time: Option<Duration>,
 }
@@ -125,7 +128,7 @@ impl Liveness {
             self.end_silence(receive_count);
         }
         let silence =
-            self.silence.get_or_insert(Silence { since: now, is_suspected: false, welcome_time: None });
+            self.silence.get_or_insert(Silence { since: now, is_suspected: false, is_overdue: false, welcome_time: None });
         // No call waits if only watches are open, so the ping is less urgent then.
         let grace_period = interval
             .map_or(WATCH_CHECK_INTERVAL, |interval| interval * SILENT_CHECKS_BEFORE_PING + self.round_trip);
@@ -145,10 +148,11 @@ impl Liveness {
         let packet_delay = silence.welcome_time.unwrap_or_default().saturating_sub(2 * self.round_trip);
         let shared_link_time = (packet_delay * (bytes_ahead / PACKET_BYTES)).min(SILENCE_MAX);
         let upload_time = shared_link_time.max(TIME_PER_BYTE_MAX * bytes_ahead);
+        let ping_time_max = PING_TIMEOUT + self.round_trip + upload_time;
         let wait_max = match interval {
             // Closing would lose the answers of a server that is only slow, and make the outcomes of writes unknown.
             Some(_) if silence.welcome_time.is_none() => SILENCE_MAX,
-            _ => PING_TIMEOUT + self.round_trip + upload_time,
+            _ => ping_time_max,
         };
         if unanswered_for >= wait_max || ping.is_stuck {
             ServerState::Gone
@@ -157,6 +161,8 @@ impl Liveness {
             && !std::mem::replace(&mut silence.is_suspected, true)
         {
             ServerState::Suspected
+        } else if unanswered_for >= ping_time_max && !std::mem::replace(&mut silence.is_overdue, true) {
+            ServerState::Overdue
         } else {
             ServerState::Alive
         }
@@ -165,7 +171,7 @@ impl Liveness {
 
 #[cfg(test)]
 mod tests {
-    use super::ServerState::{Alive, Gone, Silent, Suspected};
+    use super::ServerState::{Alive, Gone, Overdue, Silent, Suspected};
     use super::*;
 
     /// What the checks of a server that stays silent find, with the milliseconds.
@@ -202,7 +208,7 @@ mod tests {
     fn a_call_keeps_its_silent_connection_unless_a_new_one_works() {
         assert_eq!(
             found(Some(CALL_CHECK_INTERVAL), 100, None),
-            [(Silent, 150), (Suspected, 300), (Gone, 30_150)]
+            [(Silent, 150), (Suspected, 300), (Overdue, 1450), (Gone, 30_150)]
         );
         assert_eq!(
             found(Some(CALL_CHECK_INTERVAL), 100, Some(Duration::ZERO)),

@@ -41,13 +41,8 @@ impl Link {
         let mut wakers = Vec::new();
         let mut state = lock(&self.state);
         state.slots.notify_of_silence(&mut wakers);
-        for id in state.slots.started_watch_ids() {
-            let error = LinkError::at(&self.address, "the server is silent");
-            state.slots.end(id, Answer::Lost(error), &mut wakers);
-            // The server may only be slow, and would then keep sending changes.
-            state.cancel(id);
-            wakers.extend(state.driver_to_wake());
-        }
+        state.end_watches(&self.address, &mut wakers);
+        wakers.extend(state.driver_to_wake());
         drop(state);
         wakers.into_iter().for_each(Waker::wake);
     }
@@ -232,6 +227,16 @@ impl ConnectionState {
             Phase::Queued { .. } | Phase::Held => Some(Answer::Unsent(reason.clone())),
             _ => None,
         });
+    }
+
+    /// Ends the watches at a silent server, so that they look for another.
+    pub(super) fn end_watches(&mut self, address: &str, wakers: &mut Vec<Waker>) {
+        for id in self.slots.started_watch_ids() {
+            let error = LinkError::at(address, "the server is silent");
+            self.slots.end(id, Answer::Lost(error), wakers);
+            // The server may only be slow, and would then keep sending changes.
+            self.cancel(id);
+        }
     }
 
     /// Ends the calls whose deadlines have passed.

@@ -58,6 +58,7 @@ impl Watcher {
         self.told.replace(begun.into_iter().map(|(tag, after)| (tag, (after, 0))).collect());
         loop {
             let (tag, revision) = match events.next().await.expect("a watch ends only after an error") {
+                Ok(Event::Resumed) => continue,
                 Ok(event) => self.check(application, &event),
                 Err(error) if error.kind() == ErrorKind::Retryable => continue,
                 Err(error) => return Err(error),

@@ -5,7 +5,8 @@
 //! reads the output may stop before it has handled all changes. It should then continue with the token of the
 //! last change that it has handled. In JSON output, each line contains such a token.
 //!
-//! A stale watch goes on waiting. It says so on standard error, and also when it is current again.
+//! A watch at a stale node goes on waiting. It says so on standard error, and also when it is current again. A watch
+//! that reaches no node ends.
 
 use std::fs::File;
 use std::future::pending;
@@ -61,7 +62,6 @@ fn start_watch(client: &Client, arguments: &WatchArguments) -> Events {
         Some(key) => client.watch_key(key.as_bytes()),
         None => client.watch(prefix(arguments.prefix.as_bytes())),
     };
-    let watch = watch.require_leader();
     match arguments.after.clone() {
         Some(token) => watch.after_position(token).events(),
         None if arguments.with_current => watch.with_current(),
@@ -99,12 +99,13 @@ async fn show(
                 continue;
             }
             Some(Ok(event)) => event,
-            Some(Err(error)) if error.is_stale() => {
+            Some(Err(error @ Error::Stale(None))) => {
                 if !std::mem::replace(&mut is_stale, true) {
-                    say("the watch is stale: its node has no leader, or lags behind it");
+                    say(error);
                 }
                 continue;
             }
+            Some(Err(Error::Stale(Some(cause)))) => return Err(failure(*cause, watch.position())),
             Some(Err(error)) => return Err(failure(error, watch.position())),
         };
         if let Event::Set(Entry { key, .. }) | Event::Deleted { key, .. } | Event::Expired { key, .. } =
