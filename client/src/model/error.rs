@@ -362,9 +362,11 @@ impl Error {
     /// Returns what the caller can do about this error.
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::Unreachable(_) | Self::InFlight | Self::TooManyWatches | Self::Stale(_) | Self::Deadline => {
-                ErrorKind::Retryable
-            }
+            Self::Unreachable(_)
+            | Self::InFlight
+            | Self::TooManyWatches
+            | Self::Stale(_)
+            | Self::Deadline => ErrorKind::Retryable,
             Self::Refused(Refusal::NoQuorum { .. } | Refusal::Blocked(Obstacle::DiskStalled)) => {
                 ErrorKind::Retryable
             }
@@ -490,7 +492,7 @@ mod tests {
         for (error, expected) in [
             (Error::Deadline, Reason::Unavailable),
             (Error::Stale(None), Reason::Unavailable),
-(Error::Stale(Some(Error::Unreachable(crowded.text()).into())), Reason::TooManyConnections),
+            (Error::Stale(Some(Error::Unreachable(crowded.text()).into())), Reason::TooManyConnections),
             (Error::Unreachable(LinkError::at("moved:1", "it broke").text()), Reason::Unavailable),
             (Refusal::NotReady(reason::no_credentials().to_string()).into(), Reason::Unavailable),
             (Error::bad_answer_to_write(None), Reason::OutcomeUnknown),

@@ -267,7 +267,7 @@ fn who_must_act(error: &Error) -> &'static str {
                 _ => "the reader of the message",
             }
         }
-        Error::Unreachable(_) | Error::InFlight | Error::Deadline => "nobody",
+        Error::Unreachable(_) | Error::InFlight | Error::Stale(_) | Error::Deadline => "nobody",
         Error::BadAnswer => "the operator",
     }
 }

@@ -127,7 +127,7 @@ fn writes_stay_where_the_leader_is_when_it_begins_a_watch_too_late() {
     let mut watch = client.watch(prefix(b""));
     let (ping, change) = sim.run(zip(client.ping(), watch.next()));
     ping.unwrap();
-    assert_eq!(change, Some(Err(Error::Deadline)));
+    assert_eq!(change, Some(Err(Error::Stale(Some(Error::Deadline.into())))));
     assert_eq!(sim.run(watch.next()).unwrap().unwrap().index, 11);
     assert_eq!(sim.run(client.set("a", "1")).unwrap().receipt.index, 20);
     assert_eq!(leader.count(|operation| matches!(operation, Operation::Cancel { .. })), 1);

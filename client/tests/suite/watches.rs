@@ -80,7 +80,10 @@ fn a_watch_that_only_an_unreachable_replica_has_a_place_for_can_be_asked_again()
     let mut one_more = client.with_deadline(Duration::from_millis(300)).watch(prefix(b""));
     for _ in 0..2 {
         let error = sim.run(one_more.next()).unwrap().unwrap_err();
-        assert!(matches!(&error, Error::Stale(Some(cause)) if matches!(**cause, Error::Unreachable(_))), "{error}");
+        assert!(
+            matches!(&error, Error::Stale(Some(cause)) if matches!(**cause, Error::Unreachable(_))),
+            "{error}"
+        );
     }
 }
 

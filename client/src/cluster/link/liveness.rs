@@ -127,8 +127,12 @@ impl Liveness {
         if receive_count != self.receive_count {
             self.end_silence(receive_count);
         }
-        let silence =
-            self.silence.get_or_insert(Silence { since: now, is_suspected: false, is_overdue: false, welcome_time: None });
+        let silence = self.silence.get_or_insert(Silence {
+            since: now,
+            is_suspected: false,
+            is_overdue: false,
+            welcome_time: None,
+        });
         // No call waits if only watches are open, so the ping is less urgent then.
         let grace_period = interval
             .map_or(WATCH_CHECK_INTERVAL, |interval| interval * SILENT_CHECKS_BEFORE_PING + self.round_trip);
