@@ -65,6 +65,7 @@ mod shards_mistakes;
 mod slowness;
 mod streams;
 mod table_keys;
+mod table_updates;
 mod tables;
 mod traces;
 #[path = "../../../server/tests/suite/transcript.rs"]

@@ -12,12 +12,11 @@ use quorate_client::table::{Codec, Event, Events, Key, Postcard, Reason, Row, Ro
 use quorate_client::{Client, Condition, Error, Table};
 use quorate_server::testing::TestCluster;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use crate::programs::users::{add, quorate_as};
 use crate::programs::{PATIENCE, Program, servers};
 
-fn start() -> (TestCluster, Client) {
+pub(crate) fn start() -> (TestCluster, Client) {
     let cluster = TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap();
     let client = Client::connect(cluster.addresses()).unwrap().with_deadline(PATIENCE);
     (cluster, client)
@@ -300,29 +299,4 @@ fn a_table_can_be_kept_and_its_calls_can_be_spawned() {
         table.watch().next().await;
         table.clear().await
     });
-}
-
-#[test]
-fn an_older_program_drops_a_newer_field_only_if_it_changes_the_row_and_does_not_keep_the_rest() {
-    #[derive(Serialize, Deserialize)]
-    struct Old {
-        visits: u32,
-    }
-    #[derive(Serialize, Deserialize)]
-    struct Keeping {
-        visits: u32,
-        #[serde(flatten)]
-        rest: serde_json::Map<String, serde_json::Value>,
-    }
-    let (_cluster, client) = start();
-    let (new, old) = (client.table::<u8, _>("users"), client.table::<u8, Old>("users"));
-    let written = new.set(&1, &json!({"visits": 1, "credit": 500})).wait().unwrap();
-    assert_eq!(old.update(&1, |user| user).wait().unwrap().unwrap().visits, 1);
-    assert_eq!(new.get(&1).wait().unwrap().unwrap().revision, written.revision());
-
-    let keeping = client.table::<u8, Keeping>("users");
-    keeping.update(&1, |user| Some(Keeping { visits: 2, ..user? })).wait().unwrap();
-    assert_eq!(value(&new, 1), Some(json!({"visits": 2, "credit": 500})));
-    old.update(&1, |_| Some(Old { visits: 3 })).wait().unwrap();
-    assert_eq!(value(&new, 1), Some(json!({"visits": 3})));
 }

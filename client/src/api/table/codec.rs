@@ -5,6 +5,7 @@ use serde::de::DeserializeOwned;
 
 use super::Reason;
 use super::finite::Finite;
+use super::unknown;
 
 /// Converts the values of a [`Table`](super::Table) to bytes and back: see
 /// [`Client::table_with`](crate::Client::table_with). The table decodes each value before it writes it, and
@@ -15,23 +16,22 @@ pub trait Codec<V>: Send + Sync {
 
     /// Returns the value that stored bytes stand for.
     fn decode(&self, bytes: &[u8]) -> Result<V, Reason>;
+
+    /// Returns the bytes that an [update](super::Table::update) writes: `new`, with the parts of `stored` that `V` does
+    /// not know. `known` is `stored`, decoded and encoded again. By default, this is just `new`.
+    fn keep_unknown(&self, stored: &[u8], known: &[u8], new: Vec<u8>) -> Vec<u8> {
+        _ = (stored, known);
+        new
+    }
 }
 
 /// Values as JSON, the default. Fields are stored with their names, so a type can gain fields that have
 /// `#[serde(default)]`, and lose fields. JSON has no NaN and no infinity, so a value with one is refused. So is a map
 /// whose keys are structs. `Some(None)` and `Some(())` are taken, and read as `None`.
 ///
-/// **A write by an older program drops the fields that it does not know.** If two releases of your application run
-/// at once, let the type keep them:
-///
-/// ```
-/// #[derive(serde::Serialize, serde::Deserialize)]
-/// struct User {
-///     visits: u64,
-///     #[serde(flatten)]
-///     rest: serde_json::Map<String, serde_json::Value>,
-/// }
-/// ```
+/// [`Table::update`](super::Table::update) keeps the stored fields that the type does not know, at any depth. An item of
+/// a list keeps its own if it is unchanged, if its first field is unchanged and unique, or if it has its old place and
+/// an unchanged field. Any other item counts as new, and so does a value that has moved to another field or list.
 #[derive(Clone, Copy, Debug)]
 pub struct Json;
 
@@ -43,6 +43,15 @@ impl<V: Serialize + DeserializeOwned> Codec<V> for Json {
 
     fn decode(&self, bytes: &[u8]) -> Result<V, Reason> {
         Ok(serde_json::from_slice(bytes)?)
+    }
+
+    fn keep_unknown(&self, stored: &[u8], known: &[u8], new: Vec<u8>) -> Vec<u8> {
+        if stored == known {
+            return new;
+        }
+        let [stored, known, new] = [stored, known, &new].map(String::from_utf8_lossy);
+        let reread = |text: &str| serde_json::to_string(&serde_json::from_str::<V>(text).ok()?).ok();
+        unknown::merge([&stored, &known, &new], reread).into()
     }
 }
 

@@ -7,6 +7,7 @@ mod events;
 mod finite;
 mod key;
 mod rows;
+mod unknown;
 
 use std::any::type_name;
 use std::borrow::Borrow;
@@ -102,7 +103,7 @@ impl<K: Key, V> Table<K, V> {
         self.stored(|bytes| key.encode(bytes))
     }
 
-    /// Sets the value of a key. If the key or the value could not be read back, nothing is sent: the call, or the
+    /// Replaces the whole row. If the key or the value could not be read back, nothing is sent: the call, or the
     /// batch that contains it, ends with [`Error::Typed`].
     pub fn set<Q: Key + ?Sized>(&self, key: &Q, value: &V) -> WriteCall<'_>
     where
@@ -152,8 +153,8 @@ impl<K: Key, V> Table<K, V> {
     /// Replaces the value of a key by what `change` makes of it, and returns the new value. For both, none means
     /// that the key is absent. As in [`Client::update`], `change` is called again if another write comes between.
     ///
-    /// If the old and the new value encode alike, nothing is written. **Otherwise stored fields that `V` lacks are
-    /// dropped.** [`Json`] shows how to keep them.
+    /// If the old and the new value encode alike, nothing is written. With [`Json`], stored fields that `V` does not
+    /// know are kept. To drop them, [`set`](Self::set) the row.
     pub async fn update<Q: Key + ?Sized>(
         &self,
         key: &Q,
@@ -166,9 +167,13 @@ impl<K: Key, V> Table<K, V> {
         let changed = |stored: Option<&[u8]>| {
             let old = stored.map(|stored| self.decode_value(&key, stored)).transpose()?;
             // The stored bytes may have fields that `V` lacks, so they do not show whether the value has changed.
-            let unchanged = old.as_ref().and_then(|old| self.codec.encode(old).ok());
+            let known = old.as_ref().and_then(|old| self.codec.encode(old).ok());
             let new = change(old).map(|new| self.encode(&key, &new)).transpose()?;
-            Ok::<_, Error>(if new.is_some() && new == unchanged { stored.map(Vec::from) } else { new })
+            Ok::<_, Error>(new.map(|new| match stored.zip(known) {
+                Some((stored, known)) if new == known => stored.into(),
+                Some((stored, known)) => self.codec.keep_unknown(stored, &known, new),
+                None => new,
+            }))
         };
         let new = self.client.try_update(&key, changed).await?;
         new.map(|new| self.decode_value(&key, &new)).transpose()
