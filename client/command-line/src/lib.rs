@@ -4,6 +4,7 @@
 //! - [`arguments`] parses the command line and environment variables.
 //! - [`database`] says where the keys of each Redis database are.
 //! - [`escapes`] writes keys and values as text, and reads them.
+//! - [`export`] writes an export so that an import can tell whether it is complete.
 //! - [`duration`] reads and writes durations with their units.
 //! - [`hangup`] tells whether a program should continue without its terminal.
 //! - [`help`] keeps the help of `-h` short.
@@ -19,6 +20,8 @@ pub mod arguments;
 pub mod database;
 pub mod duration;
 pub mod escapes;
+#[cfg(unix)]
+pub mod export;
 pub mod hangup;
 pub mod help;
 pub mod http;

@@ -1,11 +1,11 @@
 //! Tests of `quorate export` and `import`: keys as lines, in all forms in which people save them.
 
-use std::io::Write;
-use std::process::Child;
+use std::io::{Read, Seek, Write};
+use std::process::{Child, Command};
 use std::time::Instant;
 
-use crate::commands::{WAIT_MAX, end, end_by_itself, quorate, quorate_fed, start, stdout};
-use crate::fake::{Fake, Peer, store, written};
+use crate::commands::{WAIT_MAX, end, end_by_itself, ended, quorate, quorate_fed, start, stdout};
+use crate::fake::{Fake, Peer, always, store, written};
 use crate::programs::wait_for;
 use quorate_protocol::parse_prefix;
 use quorate_protocol::request::Operation;
@@ -21,7 +21,7 @@ fn an_import_of_many_lines_writes_each_and_the_later_of_two_with_one_key() {
     for line in 0..LINES {
         lines += &format!("key{:05}\t{line}\n", line % KEYS);
     }
-    let imported = stdout(quorate_fed(&server, &["import"], lines.trim_end()).success());
+    let imported = stdout(quorate_fed(&server, &["import"], lines).success());
     assert_eq!(imported, format!("{LINES} lines written, 0 skipped\n"));
     let export = stdout(quorate(&server, &["export"]).success());
     let expected: String = (0..KEYS)
@@ -182,5 +182,68 @@ fn lines_are_the_same_however_they_were_saved() {
             assert!(imported.status.success(), "{how}: {}", String::from_utf8_lossy(&imported.stderr));
             quorate(&server, &["export", "--format", format]).success().stdout(text.to_owned());
         }
+    }
+}
+
+/// Imports a file. Returns the exit code, standard output and standard error.
+fn import_file(server: &str, arguments: &[&str], content: &[u8]) -> (Option<i32>, String, String) {
+    let mut file = tempfile::tempfile().unwrap();
+    file.write_all(content).unwrap();
+    file.rewind().unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    ended(
+        command.args(["--servers", server, "--timeout", "10s"]).args(arguments).stdin(file).output().unwrap(),
+    )
+}
+
+#[test]
+fn a_pipe_that_ends_within_a_line_fails_and_the_cut_value_is_not_written() {
+    let json = "{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"123\"}";
+    for (format, cut) in [("text", "a\t1\nb\t123"), ("text", "a\t1\n "), ("json", json)] {
+        for more in [&[][..], &["--skip-bad"]] {
+            let server = store();
+            let import = quorate_fed(&server, &[&["import", "--format", format], more].concat(), cut);
+            let (code, _, said) = ended(import.get_output().clone());
+            assert!(code == Some(2) && said.contains("line 2: it has no line end"), "{said}");
+            quorate(&server, &["export"]).success().stdout("a\t1\n");
+        }
+    }
+}
+
+#[test]
+fn a_typed_file_needs_no_last_line_end() {
+    for typed in ["a\t1\nb\t2", "a\t1\r\nb\t2\r\n  "] {
+        let imported = import_file(&store(), &["import"], typed.as_bytes());
+        assert_eq!(imported, (Some(0), "2 lines written, 0 skipped\n".into(), String::new()));
+    }
+}
+
+#[test]
+fn the_output_of_an_export_that_has_failed_fails_its_import() {
+    let (server, _calls) = always(Refusal::BadRequest("no".into()));
+    for format in ["text", "json"] {
+        let export = stdout(quorate(&server, &["export", "--format", format]).code(1));
+        let (code, _, said) =
+            import_file(&store(), &["import", "--skip-bad", "--format", format], export.as_bytes());
+        assert!(code == Some(2) && said.contains("the export has failed"), "{said}");
+    }
+}
+
+#[test]
+fn the_output_of_an_export_that_was_killed_fails_its_import_even_from_a_file() {
+    let server = store();
+    // These lines fit into no pipe, so the export cannot end before it is killed.
+    let lines: String = (0..5000).map(|key| format!("{key:063}\t{key:063}\n")).collect();
+    quorate_fed(&server, &["import"], lines).success();
+    for format in ["text", "json"] {
+        let mut export = start(&server, &["export", "--format", format]);
+        let mut output = export.stdout.take().unwrap();
+        let mut printed = vec![0];
+        output.read_exact(&mut printed).unwrap();
+        export.kill().unwrap();
+        export.wait().unwrap();
+        output.read_to_end(&mut printed).unwrap();
+        let (code, _, said) = import_file(&store(), &["import", "--skip-bad", "--format", format], &printed);
+        assert!(code == Some(2) && said.contains("may be cut"), "{said}");
     }
 }

@@ -209,7 +209,8 @@ fn what_cannot_be_copied_is_counted_by_reason_and_what_is_too_large_is_not_fetch
 "#,
         "k".repeat(60)
     );
-    assert_eq!((code, stdout), (Some(0), expected), "{stderr}");
+    assert_eq!((code, stdout), (Some(2), expected), "{stderr}");
+    assert!(stderr.starts_with("quorate: 13 keys cannot be copied"), "{stderr}");
     assert_eq!(quorate(&servers(&cluster), &["scan", "--keys-only"]).printed(), "hash\nstring\n");
     let costly = ["GET large", "MEMORY USAGE hmany SAMPLES 0", "HGETALL hmany", "HGETALL hheavy"];
     assert_eq!(lines.try_iter().find(|line| costly.contains(&line.as_str())), None);
@@ -239,9 +240,8 @@ fn the_import_logs_in_selects_its_database_and_names_the_others() {
         ]);
         let (from, lines) = source(&[b"a"], script);
         let (code, _, stderr) = import(&servers(&cluster), &format!("redis://{from}/3"), "secret", more);
-        let notice = format!(
-            "quorate: database 0 has keys, which are not copied: redis://{from}/0 names it\n"
-        ) + "quorate: the keys go into database 0: for a library that selects database 3, add --database 3\n";
+        let notice =
+            format!("quorate: database 0 has keys, which are not copied: redis://{from}/0 names it\n");
         assert_eq!((code, stderr), (Some(0), notice));
         assert_eq!(lines.iter().take(4).collect::<Vec<_>>(), ["PING", expected, "INFO", "SELECT 3"]);
     }
@@ -274,7 +274,7 @@ fn a_source_that_cannot_be_read_is_explained_without_the_password() {
             "refuses the user or",
         ),
         ("INFO", Reply::bulk("cluster_enabled:1\r\n"), "", 1, "holds only the keys of its own slots"),
-        ("INFO", Reply::error("NOPERM no"), "", 0, "refuses INFO: check yourself"),
+        ("INFO", Reply::error("NOPERM no"), "", 1, "refuses INFO"),
         ("SCAN", Reply::error("LOADING the dataset"), "", 4, "refuses SCAN: LOADING"),
         ("SCAN", Reply::OK, "", 1, "does not answer SCAN as Redis does"),
         ("TYPE", Reply::error("NOPERM no"), "", 1, "refuses TYPE a: NOPERM"),
@@ -338,15 +338,57 @@ fn a_proxy_serves_what_was_imported_from_another() {
 }
 
 #[test]
-fn keys_go_into_database_0_unless_another_is_chosen() {
+fn keys_go_into_the_database_that_they_come_from_unless_another_is_chosen() {
     let (cluster, proxy) = small(&[]);
-    for (key, number, more, code) in
-        [(b"a", 16, &["--database", "3"][..], 0), (b"b", 3, &[], 0), (b"c", 16, &["--database", "16"], 2)]
-    {
+    for (key, number, more, code) in [
+        (b"a", 16, &["--database", "3"][..], 0),
+        (b"b", 3, &[], 0),
+        (b"c", 3, &["--database", "0"], 0),
+        (b"d", 16, &[], 2),
+        (b"e", 16, &["--database", "16"], 2),
+    ] {
         let (from, _) = source(&[key], answers(vec![("SELECT", Reply::OK)]));
         assert_eq!(import(&servers(&cluster), &format!("redis://{from}/{number}"), "", more).0, Some(code));
     }
-    assert_eq!(proxy.connect().ask("KEYS * ; SELECT 3 ; KEYS *"), "*[$b] ; +OK ; *[$a]");
+    assert_eq!(proxy.connect().ask("KEYS * ; SELECT 3 ; KEYS *"), "*[$c] ; +OK ; *[$a $b]");
+}
+
+#[test]
+fn an_import_that_leaves_keys_behind_fails_unless_that_was_asked_for() {
+    let cluster = builder(1).start().unwrap();
+    let list = ("TYPE b", Reply::Status("list".into()));
+    let two_databases = ("INFO", Reply::bulk("db0:keys=2\r\ndb5:keys=1\r\n"));
+    let no_info = ("INFO", Reply::error("NOPERM no"));
+    for (answer, database, more, expected) in [
+        (("GET b", Reply::Null), "", &[][..], 0),
+        (list.clone(), "", &[], 2),
+        (list, "", &["--skip-bad"], 0),
+        (two_databases.clone(), "", &["--skip-bad"], 1),
+        (two_databases, "/0", &[], 0),
+        (no_info.clone(), "/0", &[], 1),
+        (no_info, "/0", &["--skip-bad"], 0),
+    ] {
+        let (from, _) = source(&[b"a", b"b"], answers(vec![answer]));
+        let (code, _, said) = import(&servers(&cluster), &format!("redis://{from}{database}"), "", more);
+        assert_eq!(code, Some(expected), "{said}");
+    }
+}
+
+#[test]
+fn a_dry_run_fails_unless_applications_can_switch() {
+    for (command, kind, more, expected) in [
+        ("get", "string", &[][..], 0),
+        ("get", "list", &[], 1),
+        ("get", "list", &["--format", "json"], 1),
+        ("get", "list", &["--skip-bad"], 0),
+        ("lpush", "string", &["--skip-bad"], 1),
+    ] {
+        let statistics = Reply::bulk(format!("cmdstat_{command}:calls=1\r\n"));
+        let script = vec![("INFO commandstats", statistics), ("TYPE", Reply::Status(kind.into()))];
+        let (from, _) = source(&[b"a"], answers(script));
+        let (code, report, said) = import(&from, &from, "", &[&["--dry-run"], more].concat());
+        assert_eq!(code, Some(expected), "{report}{said}");
+    }
 }
 
 #[test]

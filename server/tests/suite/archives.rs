@@ -208,6 +208,12 @@ fn deleted_keys_are_exported_as_they_were_even_after_a_checkpoint() {
     let entry = shell(path, 0, r#"tool dump long | awk '/delete "job/ { printf $1 }'"#);
     assert!(shell(path, 2, &format!("tool export short --before {entry}")).contains("reaches back only to"));
     assert!(shell(path, 2, "tool export long --before 999").contains("ends at entry"));
+    let marked = shell(path, 2, "tool export long --before 999 2>/dev/null");
+    assert_eq!(
+        marked.trim_end(),
+        quorate_command_line::export::FAILED,
+        "an import must not take it for empty"
+    );
     let export = |which| shell(path, 0, &format!("tool export long --before {entry} {which} 2>/dev/null"));
     assert_eq!(export("job/"), "job/a\t1\\t\texpires_at_ms=4000000000000\tkind=1\n");
     for which in ["--database 1", "--slots 3300", r"--escaped '\xff'"] {

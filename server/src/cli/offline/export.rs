@@ -1,7 +1,6 @@
 //! `quorate-server export`: prints keys of a backup as lines for `quorate import`.
 
 use std::ffi::OsString;
-use std::io::{self, BufWriter, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -9,6 +8,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use quorate_command_line::database::Database;
+use quorate_command_line::export::{Output, mark_as_failed};
 use quorate_command_line::{escapes, message};
 use quorate_protocol::extension::Item;
 use quorate_protocol::request::{Range, RangeEnd};
@@ -46,6 +46,10 @@ pub(in crate::cli) struct Export {
 }
 
 pub(super) fn run(export: &Export, disk: &Arc<dyn Disk>) -> Result<ExitCode, OfflineError> {
+    print_keys(export, disk).inspect_err(|_| mark_as_failed())
+}
+
+fn print_keys(export: &Export, disk: &Arc<dyn Disk>) -> Result<ExitCode, OfflineError> {
     let prefix = match export.escaped {
         true => escapes::decoded(export.prefix.as_bytes()).map_err(OfflineError::WrongUse)?,
         false => export.prefix.as_bytes().to_vec(),
@@ -63,13 +67,14 @@ pub(super) fn run(export: &Export, disk: &Arc<dyn Disk>) -> Result<ExitCode, Off
             && export.slots.as_ref().is_none_or(|slots| slots.has_key(key))
             && export.database.is_none_or(|database| Database::of(key) == Some(database))
     };
-    let (mut out, mut count) = (BufWriter::new(io::stdout().lock()), 0u64);
+    let mut out = Output::stdout()?;
+    let mut count = 0u64;
     let range = Range { start: &prefix, end: RangeEnd::Prefix(&prefix) };
     for Item { key, record } in store.scan(&range).filter(is_wanted) {
-        escapes::write_line(&mut out, key, record.value, record.deadline, record.kind.0)?;
+        out.add_line(|line| escapes::write_line(line, key, record.value, record.deadline, record.kind.0))?;
         count += 1;
     }
-    out.flush()?;
+    out.finish()?;
     warn_of(Doubt::load(&*input.disk, &input.path));
     if let (Some(shard), Some(slots)) = (store.shard(), &export.slots)
         && !shard.owned().covers(slots)

@@ -307,7 +307,7 @@ pub(super) enum Command {
     },
     /// Write the lines of an export, or the keys of a Redis
     ///
-    /// Reads the lines from standard input, as `export` and `scan` print them, and prints how many were written.
+    /// Reads the lines from standard input, as `export` prints them, and prints how many were written.
     ///
     /// Lines are key, tab, value; with `--format json` they are objects with `key` or `key_hex` and `value`
     /// or `value_hex`. They are written in batches, several at a time. If two lines have the same key, the
@@ -323,12 +323,14 @@ pub(super) enum Command {
     /// that one. Ctrl-C, SIGTERM or SIGHUP ends it once the lines already sent are written; a second signal
     /// ends it at once. The import prints how many lines were written, and with which line to continue.
     ///
+    /// It also fails if the export has failed or was killed, and if a pipe ends without a line end.
+    ///
     /// JSON has `written`, `skipped` and `token`, and `expired` if any of the skipped lines were.
     #[command(
         override_usage = "quorate import [OPTIONS] < FILE\n       quorate import [OPTIONS] --from-redis HOST:PORT"
     )]
     Import {
-        /// Skip lines that cannot be read, and say which on standard error
+        /// Skip lines that cannot be read, or keys of Redis that cannot be copied, and say which
         #[arg(long)]
         skip_bad: bool,
         /// Skip the keys that exist, so that newer writes stay

@@ -23,7 +23,7 @@ pub(super) const HELP: &str = "\
 Exit codes:
   0  done
   1  refused, nothing was done: change what the message names
-  2  usage error, or a wrong line of the input
+  2  usage error, or an import's input is wrong or cut
   3  the key is absent
   4  nothing was done, try later: not reachable, no quorum, overloaded
   5  the outcome is unknown, or could not be printed: check before you try again

@@ -30,7 +30,7 @@ mod watch;
 mod write;
 
 use std::env;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::ExitCode;
@@ -40,6 +40,7 @@ use quorate_client::internal::{self, Deadline};
 use quorate_client::{Builder, Client, Consistency, Entry, Error, NodeId, Role, Scan, SessionToken, prefix};
 use quorate_command_line::arguments::{print, unknown_variables};
 use quorate_command_line::database::Database;
+use quorate_command_line::export;
 use quorate_command_line::message;
 use quorate_command_line::reference::Reference;
 use quorate_tls::{Owner, Tls};
@@ -87,6 +88,9 @@ pub(crate) fn main() -> ExitCode {
             }
             // Print the results from before the failure, too.
             let _ = out.flush();
+            if matches!(arguments.command, Command::Export { .. }) {
+                export::mark_as_failed();
+            }
             report(failure)
         }
     };
@@ -227,11 +231,16 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
         }
         Command::Watch(arguments) => watch::run(client, arguments, database, format, out).await,
         Command::Export { prefix: start, freshness } => {
-            let show = |out: &mut _, entry, _| output::exported(out, format, &entry);
+            let show = |out: &mut export::Output<_>, entry, _| {
+                out.add_line(|line| output::exported(line, format, &entry))
+            };
             let reader = reader(client, *freshness)?;
-            let keys =
-                scan(reader.scan(prefix(start.as_bytes())), arguments.database, None, out, show).await?;
-            out.flush()?;
+            let mut out = export::Output::stdout()?;
+            let scanned =
+                scan(reader.scan(prefix(start.as_bytes())), arguments.database, None, &mut out, show).await;
+            let finished = out.finish();
+            let keys = scanned?;
+            finished?;
             arguments.hint_if_none(keys);
             let keys = safety::count(keys, "key");
             say(format_args!(
@@ -241,12 +250,10 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
         }
         Command::Import { skip_bad, if_absent, redis } => {
             if let Some(url) = &redis.from_redis {
-                return import::redis::run(client, url, redis, arguments.database, format, out).await;
+                return import::redis::run(client, url, redis, *skip_bad, arguments.database, format, out)
+                    .await;
             }
-            if io::stdin().is_terminal() {
-                say("reading lines from the terminal: press Ctrl-D after the last one");
-            }
-            import::run(client, *skip_bad, *if_absent, arguments.database, format, io::stdin(), out).await
+            import::run(client, *skip_bad, *if_absent, arguments.database, format, out).await
         }
         Command::Admit { node: id } => {
             let node = node(Some(*id))?.expect("one was named");
@@ -384,7 +391,7 @@ async fn get(
 
 /// Calls `show` for each key of a scan, and returns the number of keys. `show` also gets the
 /// session token of the page on which the key was read.
-async fn scan<W: Write>(
+async fn scan<W>(
     scan: Scan<'_>,
     database: Option<Database>,
     limit: Option<u64>,

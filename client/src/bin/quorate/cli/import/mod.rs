@@ -13,6 +13,7 @@
 //!   batch with one of its keys is in flight.
 //! - When the import ends, it reports how many lines were written. If it ends early, it also names a line.
 //!   All lines before that line were written or skipped.
+//! - An input that shows signs of a cut fails the import: see [`export`], and [`may_be_typed`].
 //! - A line whose expiry has passed is skipped. It changes nothing, like a key that an export has left out.
 //! - If the cluster refuses a batch because of one line, that line is the one that is named.
 //! - At most [`FLIGHTS_MAX`] batches are in flight, and [`Pace`] limits their bytes.
@@ -25,13 +26,16 @@ pub(super) mod redis;
 mod source;
 
 use std::collections::{HashSet, VecDeque};
+use std::fs::File;
 use std::future::pending;
-use std::io::{self, Read, Write};
+use std::io::{self, IsTerminal, Read, Write};
+use std::os::fd::AsFd;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_lite::future;
 use quorate_client::{Client, Error, Reason, Refusal, WriteCall, internal};
 use quorate_command_line::database::Database;
+use quorate_command_line::export;
 use quorate_protocol::limits::KEY_BYTES_MAX;
 use quorate_protocol::request;
 use smol::Task;
@@ -62,12 +66,16 @@ pub(super) async fn run(
     if_absent: bool,
     database: Option<Database>,
     format: Format,
-    input: impl Read + Send + 'static,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let mut import = Import { if_absent, ..Import::new(client) };
+    if io::stdin().is_terminal() {
+        say("reading lines from the terminal: press Ctrl-D after the last one");
+    }
+    // With `--if-absent`, a second import would not overwrite a value that was cut.
+    let needs_last_line_end = if_absent || !may_be_typed()?;
+    let mut import = Import { if_absent, needs_last_line_end, ..Import::new(client) };
     let ended = import
-        .run(async |import| import.take(&mut Lines::new(input), format, database, skip_bad).await)
+        .run(async |import| import.take(&mut Lines::new(io::stdin()), format, database, skip_bad).await)
         .await?;
     let ended = ended.unwrap_or_else(|| Err(import.signal_failure()));
     let counts = output::imported(
@@ -86,6 +94,12 @@ pub(super) async fn run(
     }
 }
 
+/// Whether the input is a terminal or a file. People leave out the last line end there, while programs write it.
+fn may_be_typed() -> io::Result<bool> {
+    let input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
+    Ok(input.is_terminal() || input.metadata()?.is_file())
+}
+
 async fn asked<T>(stop: &mut StopSignals) -> Option<T> {
     stop.asked().await;
     None
@@ -98,6 +112,24 @@ fn bad_line(number: u64, first: u64, reason: &str) -> Failure {
     let skip = if first == number { ", or skip invalid lines with --skip-bad" } else { "" };
     let message =
         format!("line {number}: {reason}; {written}: correct line {first} and continue with it{skip}");
+    Failure::new(Exit::WrongUse, message)
+}
+
+/// Refuses a last line without a line end. `--skip-bad` does not apply, as any number of lines may be missing.
+fn cut_input(number: u64, mistake: Option<&str>) -> Failure {
+    let mistake = mistake.map(|mistake| format!("{mistake}; ")).unwrap_or_default();
+    let written = written_before(number, false);
+    let message = format!(
+        "line {number}: {mistake}it has no line end, so the input may be cut; {written}: import the whole input again, \
+         or end the line if it is the last"
+    );
+    Failure::new(Exit::WrongUse, message)
+}
+
+fn failed_export(number: u64) -> Failure {
+    let written = written_before(number, false);
+    let message =
+        format!("line {number} says that the export has failed; {written}: export and import again");
     Failure::new(Exit::WrongUse, message)
 }
 
@@ -211,6 +243,8 @@ struct Sent {
 struct Import<'a> {
     client: &'a Client,
     if_absent: bool,
+    /// Whether a last line without a line end counts as cut even if it is valid.
+    needs_last_line_end: bool,
     batch: Batch,
     flights: VecDeque<Flight>,
     pace: Pace,
@@ -239,6 +273,7 @@ impl<'a> Import<'a> {
         Self {
             client,
             if_absent: false,
+            needs_last_line_end: true,
             existed: 0,
             batch: Batch::default(),
             flights: VecDeque::new(),
@@ -286,13 +321,14 @@ impl<'a> Import<'a> {
                 self.send_batch().await;
             }
             let line = self.next(lines).await.map_err(|error| input_failure(self.taken + 1, error))?;
-            let Some(line) = line else { return Ok(()) };
             let number = lines.number();
-            // With `--if-absent`, a second import would not overwrite a truncated value.
-            let line = match self.if_absent && lines.is_unended {
-                true => Err("it has no line end, so it may be cut".into()),
-                false => line,
-            };
+            if lines.is_unended && self.needs_last_line_end {
+                return Err(cut_input(number, None));
+            }
+            let Some(line) = line else { return Ok(()) };
+            if line.as_deref() == Ok(export::FAILED.as_bytes()) {
+                return Err(failed_export(number));
+            }
             let parsed = line.map_err(|reason| (number, reason)).and_then(|line| {
                 let pair = pair(format, &mut moved, &line);
                 let cell = (format == Format::Text).then(|| cells.broken(number, &line, pair.is_ok()));
@@ -309,6 +345,7 @@ impl<'a> Import<'a> {
                     }
                     self.add(number, pair).await;
                 }
+                Err((_, reason)) if lines.is_unended => return Err(cut_input(number, Some(&reason))),
                 Err((_, reason)) if skip_bad => {
                     say(format_args!("line {number} is skipped: {reason}"));
                     self.skipped += 1;

@@ -59,12 +59,13 @@ pub(in crate::cli) async fn run(
     client: &Client,
     url: &str,
     options: &RedisSource,
+    skip_bad: bool,
     database: Option<Database>,
     format: Format,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let source = Source::open(url, options, database, client.deadline()).await?;
-    let mut copier = Copier { source, skipped: BTreeMap::new(), has_field_expiries: true };
+    let source = Source::open(url, options, skip_bad, database, client.deadline()).await?;
+    let mut copier = Copier { source, skip_bad, skipped: BTreeMap::new(), has_field_expiries: true };
     if options.dry_run {
         return copier.report_compatibility(format, out).await;
     }
@@ -87,17 +88,25 @@ pub(in crate::cli) async fn run(
         (Some((.., error)), _) => Failure::new(exit_of(&error), super::reason(&error)),
         (None, None) => Failure::new(Exit::Stopped, "stopped by a signal"),
         (None, Some(Err(failure))) => failure,
-        (None, Some(Ok(()))) => return printed,
+        (None, Some(Ok(()))) => return copier.check_complete().and(printed),
     };
     Err(Failure::new(exit, format!("{message}; not all keys are copied: run the import again")))
 }
 
 struct Copier {
     source: Source,
+    /// Whether the user accepts that keys stay behind.
+    skip_bad: bool,
     /// For each reason: how many keys were skipped, and the names of the first.
     skipped: BTreeMap<String, (u64, Vec<String>)>,
     /// False once the source has shown that it does not know expiries of fields, as before Redis 7.4.
     has_field_expiries: bool,
+}
+
+/// What an import would write.
+struct Size {
+    keys: u64,
+    bytes: u64,
 }
 
 struct Key {
@@ -124,12 +133,28 @@ impl Copier {
             say("PUBLISH and SUBSCRIBE are ignored: only Sentinel's channel is in use");
         }
         self.skipped.remove(GONE);
-        let (obstacles, skipped) = (missing.text(), self.skipped());
-        let fits = obstacles.is_empty() && skipped == 0;
+        let fits = missing.text().is_empty() && self.check_complete().is_ok();
+        let printed = self.print_compatibility(&missing, fits, Size { keys, bytes }, format, out);
+        match fits {
+            true => Ok(printed?),
+            false => Err(Failure::new(Exit::Refused, "applications cannot switch yet: the report says why")),
+        }
+    }
+
+    fn print_compatibility(
+        &self,
+        missing: &MissingFeatures,
+        fits: bool,
+        Size { keys, bytes }: Size,
+        format: Format,
+        out: &mut impl Write,
+    ) -> io::Result<()> {
+        let obstacles = missing.text();
+        let skipped = self.skipped();
         if format == Format::Json {
             let json = json!({ "fits": fits, "commands": missing.commands, "eviction": missing.eviction, "keys": keys,
                 "bytes": bytes, "skipped": skipped, "reasons": self.reasons() });
-            return Ok(writeln!(out, "{json}")?);
+            return writeln!(out, "{json}");
         }
         let verdict = match fits {
             true => {
@@ -144,7 +169,19 @@ impl Copier {
             count(keys, "key"),
             size::text(bytes)
         )?;
-        Ok(self.list_skipped(out)?)
+        self.list_skipped(out)
+    }
+
+    /// Fails if keys that Redis still has were not copied, unless the user accepts that.
+    fn check_complete(&self) -> Result<(), Failure> {
+        let left_behind = self.skipped() - self.gone();
+        if left_behind == 0 || self.skip_bad {
+            return Ok(());
+        }
+        let keys = count(left_behind, "key");
+        let message =
+            format!("{keys} cannot be copied, and all others are written: accept that with --skip-bad");
+        Err(Failure::new(Exit::WrongUse, message))
     }
 
     /// Reads all keys, until `take` returns false.
@@ -337,6 +374,10 @@ impl Copier {
         self.skipped.values().map(|(keys, _)| keys).sum()
     }
 
+    fn gone(&self) -> u64 {
+        self.skipped.get(GONE).map_or(0, |(keys, _)| *keys)
+    }
+
     fn reasons(&self) -> Json {
         self.skipped
             .iter()
@@ -346,9 +387,12 @@ impl Copier {
 
     fn report(&self, import: &Import<'_>, format: Format, out: &mut impl Write) -> io::Result<()> {
         if format == Format::Json {
-            let expired = self.skipped.get(GONE).map_or(0, |(keys, _)| *keys);
-            let mut json =
-                output::import_json(import.written, self.skipped(), expired, import.client.session_token());
+            let mut json = output::import_json(
+                import.written,
+                self.skipped(),
+                self.gone(),
+                import.client.session_token(),
+            );
             json["reasons"] = self.reasons();
             return writeln!(out, "{json}");
         }

@@ -46,15 +46,22 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Connects, logs in, and selects the database. Says which keys the import will not see.
+    /// Connects, logs in, and selects the database. Fails if the import would miss keys that it was asked for.
     pub(super) async fn open(
         url: &str,
         options: &RedisSource,
+        skip_bad: bool,
         chosen: Option<Database>,
         time_max: Duration,
     ) -> Result<Self, Failure> {
-        let ((address, database), password) = (parse(url).map_err(usage_error)?, password(options)?);
-        let target = chosen.unwrap_or_default();
+        let (address, named) = parse(url).map_err(usage_error)?;
+        let password = password(options)?;
+        let database = named.unwrap_or_default();
+        let target = chosen.or(Database::new(database.into())).ok_or_else(|| {
+            usage_error(format!(
+                "the proxy has no database {database}: choose one from 0 to 15 with --database"
+            ))
+        })?;
         let stream = within(time_max, TcpStream::connect(&address)).await.map_err(|error| {
             Failure::new(Exit::Later, format!("Redis at {address} cannot be reached: {error}"))
         })?;
@@ -89,26 +96,32 @@ impl Source {
             }
             None => {}
         }
-        source.check_for_unseen_keys(database, options.redis_cluster_node).await?;
+        match source.info(&[]).await? {
+            Some(fields) => source.check_for_unseen_keys(&fields, named, options.redis_cluster_node)?,
+            None if skip_bad => {}
+            None => {
+                return Err(source.refused(
+                    "refuses INFO, which shows whether keys are in other databases or on other nodes: allow it, or \
+                     accept that keys may be missing with --skip-bad",
+                ));
+            }
+        }
         if database != 0 {
             match source.call(&[b"SELECT", database.to_string().as_bytes()]).await? {
                 Reply::Status(_) => {}
                 other => return Err(source.refusal("SELECT", &other)),
             }
         }
-        if chosen.is_none() && Database::new(database.into()).is_some_and(|database| database != target) {
-            say(format_args!(
-                "the keys go into database 0: for a library that selects database {database}, add --database {database}"
-            ));
-        }
         Ok(source)
     }
 
-    async fn check_for_unseen_keys(&mut self, database: u32, allows_node: bool) -> Result<(), Failure> {
-        let Some(fields) = self.info(&[]).await? else {
-            say("Redis refuses INFO: check yourself that no keys are in other databases, or on other nodes");
-            return Ok(());
-        };
+    /// `fields` are those of `INFO`. An address without a `database` asks for the whole Redis.
+    fn check_for_unseen_keys(
+        &self,
+        fields: &HashMap<String, String>,
+        database: Option<u32>,
+        allows_node: bool,
+    ) -> Result<(), Failure> {
         if fields.get("cluster_enabled").is_some_and(|enabled| enabled == "1") && !allows_node {
             return Err(self.refused(
                 "is a node of a Redis Cluster, and holds only the keys of its own slots: import from each primary, \
@@ -123,7 +136,15 @@ impl Source {
         let mut others: Vec<u32> =
             fields.keys().filter_map(|name| name.strip_prefix("db")?.parse().ok()).collect();
         others.sort_unstable();
-        for other in others.into_iter().filter(|other| *other != database) {
+        others.retain(|other| *other != database.unwrap_or_default());
+        if database.is_none() && !others.is_empty() {
+            let numbers = Vec::from_iter(others.iter().map(u32::to_string)).join(", ");
+            return Err(self.refused(&format!(
+                "has keys outside database 0, in {numbers}: import each database that you need, as in redis://{}/0",
+                self.address
+            )));
+        }
+        for other in others {
             say(format_args!(
                 "database {other} has keys, which are not copied: redis://{}/{other} names it",
                 self.address
@@ -214,8 +235,8 @@ async fn within<T>(time_max: Duration, work: impl Future<Output = io::Result<T>>
     .await
 }
 
-/// Returns `HOST:PORT` and the number of the database.
-fn parse(url: &str) -> Result<(String, u32), String> {
+/// Returns `HOST:PORT` and the number of the database if there is one.
+fn parse(url: &str) -> Result<(String, Option<u32>), String> {
     let form = "write --from-redis as HOST:PORT, or as redis://HOST:PORT/DATABASE";
     let (scheme, rest) = url.trim().split_once("://").unwrap_or(("redis", url.trim()));
     let (host, database) = rest.split_once('/').unwrap_or((rest, ""));
@@ -229,11 +250,9 @@ fn parse(url: &str) -> Result<(String, u32), String> {
         "redis" | "valkey" => {
             let address =
                 if internal::checked_address(host).is_ok() { host.into() } else { format!("{host}:6379") };
-            let database = if database.is_empty() { Some(0) } else { database.parse().ok() };
-            database
-                .filter(|_| internal::checked_address(&address).is_ok())
-                .map(|database| (address, database))
-                .ok_or(form.into())
+            internal::checked_address(&address).or(Err(form))?;
+            let database = if database.is_empty() { None } else { Some(database.parse().or(Err(form))?) };
+            Ok((address, database))
         }
         _ => Err(form.into()),
     }
@@ -263,10 +282,10 @@ mod tests {
     #[test]
     fn a_source_is_an_address_or_a_url() {
         for (url, address, database) in [
-            ("cache:7000", "cache:7000", 0),
-            ("cache", "cache:6379", 0),
-            ("redis://[::1]/", "[::1]:6379", 0),
-            ("valkey://[::1]:7000/12", "[::1]:7000", 12),
+            ("cache:7000", "cache:7000", None),
+            ("cache", "cache:6379", None),
+            ("redis://[::1]/", "[::1]:6379", None),
+            ("valkey://[::1]:7000/12", "[::1]:7000", Some(12)),
         ] {
             assert_eq!(parse(url), Ok((address.into(), database)));
         }
