@@ -485,6 +485,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_stale_watch_has_the_reason_of_its_cause() {
+        let crowded = LinkError::refused("[::1]:7401", &HelloRefusal::TooManyConnections);
+        let stale = Error::Stale(Some(Error::Unreachable(crowded.text()).into()));
+        assert_eq!((stale.reason(), stale.kind()), (Reason::TooManyConnections, ErrorKind::Retryable));
+    }
+
+    #[test]
     fn a_reason_survives_the_names_of_shards_and_regions() {
         let (node, refusal) = (NodeId::try_from(1).unwrap(), HelloRefusal::TooManyConnections);
         let crowded = LinkError::refused("[::1]:7401", &refusal);
@@ -492,7 +499,6 @@ mod tests {
         for (error, expected) in [
             (Error::Deadline, Reason::Unavailable),
             (Error::Stale(None), Reason::Unavailable),
-            (Error::Stale(Some(Error::Unreachable(crowded.text()).into())), Reason::TooManyConnections),
             (Error::Unreachable(LinkError::at("moved:1", "it broke").text()), Reason::Unavailable),
             (Refusal::NotReady(reason::no_credentials().to_string()).into(), Reason::Unavailable),
             (Error::bad_answer_to_write(None), Reason::OutcomeUnknown),
