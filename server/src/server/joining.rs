@@ -77,8 +77,8 @@ pub(super) async fn complete(
         create_data_directory(&settings, answer).await?;
     }
     let (disk, data) = (settings.disk.clone(), settings.data.clone());
-    let stored =
-        smol::unblock(move || load_stored_settings(&*disk, &data)).await.map_err(RecoveryError::from)?;
+    let load = move || check_not_alone(&*disk, &data).and_then(|()| load_stored_settings(&*disk, &data));
+    let stored = smol::unblock(load).await.map_err(RecoveryError::from)?;
     adopt_stored_settings(&mut settings, stored);
     Ok(settings)
 }
@@ -112,6 +112,20 @@ async fn create_data_directory(settings: &ServerSettings, answer: Answer) -> Res
     let (disk, data) = (settings.disk.clone(), settings.data.clone());
     let create = move || directory::create_joined(&*disk, &data, &cluster, node, fresh, &members);
     Ok(smol::unblock(create).await.map_err(RecoveryError::from)?)
+}
+
+/// Refuses a directory that was started as a cluster of its own, and still is one. The node would acknowledge writes
+/// that the cluster of `--join` never gets. A standby that has taken over is alone on purpose.
+fn check_not_alone(disk: &dyn Disk, data: &Path) -> Result<(), DirectoryError> {
+    let identity = Identity::load(disk, data)?.into_formed();
+    let members = directory::load_members(disk, data)?;
+    let configuration = members.and_then(|members| members.configuration_at(Index::MAX));
+    let nodes = configuration.map_or(identity.quorums.replicas().into(), |present| present.members().len());
+    if nodes > 1 || !identity.is_founder() || directory::load_predecessors(disk, data).is_some() {
+        return Ok(());
+    }
+    let differences = "the settings of a cluster of its own, not with --join, which needs an empty directory";
+    Err(DirectoryError::OtherSettings { path: data.to_owned(), differences: differences.into() })
 }
 
 fn load_stored_settings(disk: &dyn Disk, data: &Path) -> Result<Stored, DirectoryError> {

@@ -397,3 +397,21 @@ fn a_replica_of_an_older_release_is_offered_its_own_version() {
     let mut second = Raw::over(older.accept().unwrap().0);
     assert!(Hello::parse(&second.body().unwrap()).is_ok());
 }
+
+#[test]
+fn a_node_that_has_run_alone_refuses_to_ignore_join() {
+    let directory = tempfile::tempdir().unwrap();
+    let start = |options: &[&str]| {
+        let mut program = command(PROGRAM);
+        program.args(["--id=2", "--listen=127.0.0.1:0"]).args(options).current_dir(directory.path());
+        Server::start(program, &directory.path().join("log"))
+    };
+    let mut alone = start(&[]);
+    let address = alone.announced_address();
+    wait_for("a write", || smol::block_on(crate::support::client(address).set("key", "1")).ok());
+    stop_process(&mut alone);
+
+    let mut joining = start(&["--listen-peers=127.0.0.1:0", &format!("--join={address}")]);
+    assert_eq!(joining.wait_end().code(), Some(3));
+    assert!(joining.log().contains("a cluster of its own, not with --join"), "{}", joining.log());
+}
