@@ -21,11 +21,7 @@ fn pipelines_and_commands_on_many_keys_span_shards_only_if_they_need_not_be_atom
         "MSET a 1 b 2",
         "MSETNX a 1 b 2",
         "RENAME a b",
-        "MGET a b",
-        "EXISTS a b",
         "DEL a b",
-        "KEYS *",
-        "DBSIZE",
         "SELECT 1 ; FLUSHDB",
         "MULTI ; GET a ; GET b ; EXEC",
         "MULTI ; SET a 1 ; INCR b ; EXEC",
@@ -37,6 +33,15 @@ fn pipelines_and_commands_on_many_keys_span_shards_only_if_they_need_not_be_atom
         .connect()
         .ask("MSET {u}a 1 {u}b 2 ; MGET {u}a {u}b ; KEYS {u}* ; DEL {u}a {u}b");
     assert_eq!(replies, "+OK ; *[$1 $2] ; *[${u}a ${u}b] ; :2");
+    let reads = "SET a 1 ; SET b 2 ; MGET a b ; EXISTS a b ; KEYS * ; DBSIZE ; DEL a ; DEL b";
+    let proxy = Proxy::start(&shards[0], &[]);
+    let mut raw = proxy.connect();
+    assert_eq!(raw.ask(reads), "+OK ; +OK ; *[$1 $2] ; :2 ; *[$a $b] ; :2 ; :1 ; :1");
+    let many = Vec::from_iter((0..20_000).map(|at| format!("absent-{at}")));
+    assert_eq!(
+        raw.call(&Vec::from_iter(["EXISTS"].into_iter().chain(many.iter().map(String::as_str)))),
+        ":0"
+    );
     let proxy = Proxy::start(&shards[0], &["--split-across-slots"]);
     let mut several: Vec<_> = (0..8).map(|_| proxy.connect()).collect();
     several.iter_mut().zip(0..).for_each(|(raw, at)| raw.send(format!("DEL a{at} b{at} c{at}\r\n")));

@@ -36,8 +36,8 @@ pub(in crate::cli) struct RedisArguments {
     /// lets a pipeline run at all shards at once
     #[arg(long, env = "QUORATE_REDIS_ORDER", default_value = "connection", value_parser = ["connection", "slot"])]
     pub(in crate::cli) order: String,
-    /// Run in parts what is too large to be atomic, or spans the slots of shards: MGET, EXISTS, DEL, MSET,
-    /// transactions without WATCH, KEYS, DBSIZE and flushes. That is enough for a cache
+    /// Run DEL, MSET, flushes and transactions without WATCH in parts, if they are too large to be atomic or span the
+    /// slots of shards. Large reads are then split, too. That is enough for a cache
     #[arg(long, env = "QUORATE_REDIS_SPLIT_ACROSS_SLOTS")]
     pub(in crate::cli) split_across_slots: bool,
     /// Allow FLUSHALL, and FLUSHDB in database 0. They also delete the keys and locks of Rust programs

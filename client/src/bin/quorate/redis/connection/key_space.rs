@@ -17,7 +17,7 @@ use crate::redis::commands::pattern::{Pattern, ScanOptions, cursor_of};
 use crate::redis::commands::{Command, is};
 use crate::redis::engine::User;
 use crate::redis::engine::changes::{self, Changes, Span};
-use crate::redis::errors::{CROSS_SLOT, REPLY_TOO_LARGE, TOO_BUSY};
+use crate::redis::errors::{REPLY_TOO_LARGE, TOO_BUSY};
 use crate::redis::overlay::type_name;
 use crate::redis::proxy::Proxy;
 use crate::redis::resp::Reply;
@@ -133,7 +133,7 @@ async fn count(proxy: &Proxy, user: &User, database: Database) -> Result<Reply, 
 
 /// Reads the keys that begin with `prefix`. `take` gets each page, and returns how many bytes it holds by then.
 ///
-/// Returns the changes that bring all pages to one moment; none if the read may be split.
+/// Returns the changes that bring all pages to one moment; none if the read may be split, or spans shards.
 async fn read_all(
     proxy: &Proxy,
     user: &User,
@@ -148,10 +148,6 @@ async fn read_all(
     for range in ranges(database, prefix, None) {
         let mut all = entries(&user.client, range, SCAN_ITEMS_MAX);
         while let Some(page) = all.next_page().await.transpose()? {
-            // The read has brought the layout up to date.
-            if is_atomic && changes::spans_shards(&user.layout(), start) {
-                return Err(CROSS_SLOT.into());
-            }
             span.extend_to(page.token);
             let bytes = take(page.entries)?;
             held.set(bytes);
@@ -160,7 +156,8 @@ async fn read_all(
             }
         }
     }
-    if !is_atomic || !span.has_entries() {
+    // The read has brought the layout up to date.
+    if !is_atomic || !span.has_entries() || changes::spans_shards(&user.layout(), start) {
         return Ok(Changes::new());
     }
     let mut changed = match changes::of_prefix(&user.client, &user.layout(), start, span).await {

@@ -190,7 +190,8 @@ impl Group<'_> {
     }
 
     fn may_divide(&self, unit: &Unit) -> bool {
-        self.user.common.splitting == Splitting::Allowed && unit.has_parts(&self.layout)
+        let is_allowed = self.user.common.splitting == Splitting::Allowed;
+        (is_allowed || self.layout.is_sharded && unit.is_read_command()) && unit.has_parts(&self.layout)
     }
 
     /// Reads and runs the units until no key is missed, and then writes their changes.

@@ -98,6 +98,8 @@ impl Unit {
     fn is_divisible(&self, splitting: Splitting) -> bool {
         match self {
             Self::Reply(_) => true,
+            // With shards, no write spans slots, so a read of each slot never shows half of one.
+            Self::Command(command) if command.spec.keys == Keys::All && !command.may_write() => true,
             _ if splitting == Splitting::Forbidden => false,
             Self::Command(command) if command.spec.keys == Keys::All => true,
             // An `MSET` with a key too many stays whole, so that it fails as a whole.
