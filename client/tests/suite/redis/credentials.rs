@@ -55,8 +55,7 @@ fn with_administrator(path: &Path) -> TestCluster {
         command.env("QUORATE_TLS", path.join("root"));
         command.printed()
     };
-    let root = administer("", &["users", "add", "root", "--admin"]);
-    administer(root.trim(), &["users", "remove", "anonymous"]);
+    administer("", &["users", "add", "root", "--admin"]);
     cluster
 }
 

@@ -31,6 +31,7 @@ struct Site {
 impl Site {
     fn start(replicas: u8) -> Self {
         let cluster = builder(replicas).start().unwrap();
+        add("", &servers(&cluster), &["anonymous", "--admin"]);
         Self { root: add("", &servers(&cluster), &["root", "--admin"]), cluster }
     }
 
@@ -194,6 +195,7 @@ fn a_proxy_is_unready_while_the_user_of_its_certificate_is_removed() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = with_certificates(directory.path());
     let command = |token: &str, line: &str| as_web(directory.path(), &cluster, token, line);
+    command("", "users add anonymous --admin").printed();
     let root = command("", "users add root --admin").printed();
     // These three are meant for logins. The first two have been accepted, but only as `anonymous`.
     let host = Host::new();
@@ -223,8 +225,7 @@ fn a_forbidden_command_logs_no_connection_out_if_the_certificate_of_the_proxy_na
     let cluster = with_certificates(directory.path());
     let command = |token: &str, line: &str| as_web(directory.path(), &cluster, token, line);
     let root = command("", "users add root --admin").printed();
-    command(&root, "users allow anonymous --read k").printed();
-    command(&root, "users deny anonymous --admin").printed();
+    command(&root, "users add anonymous --read k").printed();
     let proxy = Proxy::of(command("", "redis --listen 127.0.0.1:0"));
     let mut raw = proxy.connect();
     assert!(raw.ask("GET other").starts_with("-NOAUTH"));
@@ -386,7 +387,6 @@ fn a_removed_shard_has_no_say_about_later_changes_of_the_users() {
             .to_owned()
     };
     let old = administer("users add old");
-    administer("users remove anonymous");
     let both = format!("{},{}", servers(&shards[0]), servers(&shards[1]));
     let proxies = [(); 2].map(|()| Proxy::of(quorate(&both, &["redis", "--listen", "127.0.0.1:0"])));
     administer("shards remove 1");

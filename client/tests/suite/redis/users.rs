@@ -14,7 +14,6 @@ fn a_connection_has_the_permissions_of_the_user_that_it_has_logged_in_as() {
     let root = add("", &servers, &["root", "--admin"]);
     let app = add(&root, &servers, &["app", "--read", "app:", "--write", "app:"]);
     let administer = |words: &[&str]| assert_eq!(ended(quorate_as(&root, &servers, words)).0, Some(0));
-    administer(&["users", "remove", "anonymous"]);
     let (proxy, secret) = (Proxy::start(&cluster, &[]), app.strip_prefix("app.").unwrap());
 
     let mut raw = proxy.connect();
