@@ -18,11 +18,15 @@ impl EventLoop {
 /// Tells the guard which clients are [unauthenticated connections](crate::net::guard). Returns only when the node must
 /// stop, because it would [expose the users](EventLoop::exposes_users).
 pub(crate) async fn keep_checking_clients(event_loop: Rc<EventLoop>) {
-    while !event_loop.exposes_users() {
+    loop {
         event_loop.reactor.sleep(RECHECK_INTERVAL).await;
         let now = event_loop.now();
         for (client, is_unauthenticated) in event_loop.node.borrow().judge_clients(now) {
             event_loop.guard.judge(client, is_unauthenticated, now);
+        }
+        // A node that catches up may pass users that a later entry removes.
+        if event_loop.exposes_users() && event_loop.node.borrow().behind(now).is_some() {
+            return;
         }
     }
 }

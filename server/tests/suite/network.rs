@@ -4,11 +4,12 @@ use std::fs;
 use std::path::Path;
 
 use quorate_client::{Client, Error};
+use quorate_protocol::ConfigurationChange;
 use quorate_protocol::user::{Right, User, key_of};
 use quorate_server::embedded::{ErrorKind, Node};
 use smol::block_on;
 
-use crate::support::{Addresses, PATIENCE, PROGRAM, Server, command, wait_for};
+use crate::support::{Addresses, PATIENCE, PROGRAM, Server, command, node, wait_for};
 
 fn start(directory: &Path, name: &str, arguments: &str) -> Server {
     let mut program = command(PROGRAM);
@@ -89,6 +90,15 @@ fn several_nodes_without_tls_have_users_only_in_a_trusted_network() {
     assert_refuses(&mut start(2, ""), "the cluster has users");
     let _second = start(2, "--trust-network");
     serves();
+
+    // A new node learns of the users only from the log.
+    let peer = site.peer(3).to_string();
+    let joining =
+        format!("--id 3 --listen {} --listen-peers {peer} --join {}", site.client(3), site.client(1));
+    let mut third = self::start(directory.path(), "node-3", &joining);
+    let add = ConfigurationChange::SetAddress { node: node(3), address: peer };
+    wait_for("a third member", || block_on(client.configure(add.clone())).ok());
+    assert_refuses(&mut third, "the cluster has users");
 }
 
 #[test]

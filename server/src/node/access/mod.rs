@@ -76,6 +76,8 @@ pub(super) struct Access {
     /// up for the first time since it started, so it is never reset. After catching up, the node relies on
     /// its own data and log.
     exist_elsewhere: bool,
+    /// Whether this node has caught up since it started, and so knows whether the cluster has users.
+    pub(super) has_caught_up: bool,
     pub(super) protection: Protection,
     /// The other nodes that had no [`Protection`] when they last connected.
     unprotected: BTreeSet<NodeId>,
@@ -177,7 +179,8 @@ impl Access {
         let user_in_log = in_log.and_then(|users| client.credentials.find(users));
         let states = [(Some(&self.users), client.user.as_deref()), (in_log, user_in_log.as_deref())];
         // An empty node cannot check a token yet, and an operator who has only a token must see how it catches up.
-        let awaits_users = self.exist_elsewhere || in_log.is_some_and(|users| !users.is_empty());
+        let are_users_known = self.exist_elsewhere || in_log.is_some_and(|users| !users.is_empty());
+        let awaits_users = are_users_known && !self.has_caught_up;
         let needs_users = client.is_stranger && !(awaits_users && is_about_this_node(operation));
         let (users, missing) = states.into_iter().find_map(|(users, user)| {
             let users = users.filter(|users| needs_users || !users.is_empty())?;

@@ -70,7 +70,7 @@ impl Access {
 
     /// Whether this node must not run as one of these members.
     pub(crate) fn exposes_users(&self, members: NodeSet) -> bool {
-        self.protection == Protection::None && members.len() > 1 && (self.has_users() || self.exist_elsewhere)
+        self.protection == Protection::None && members.len() > 1 && self.has_users()
     }
 
     /// Refuses to let these members have users, if that would make one of them [stop](Self::exposes_users).

@@ -185,7 +185,7 @@ fn begin_to_configure(
             member.node
         )));
     }
-    if context.base.access.has_users() {
+    if changed.members().len() > current.members().len() && context.base.access.has_users() {
         context.base.access.check_protected(context.base.members.identity().node, changed.nodes())?;
     }
     // Each connected node gets the entry, also one that the entry removes.

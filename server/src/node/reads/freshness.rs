@@ -110,7 +110,7 @@ impl Freshness {
     }
 
     /// Whether this node, at some time since it started, has had everything that its leader had committed.
-    fn has_caught_up(&self, applied: Index) -> bool {
+    pub(crate) fn has_caught_up(&self, applied: Index) -> bool {
         self.fresh.is_some() || self.heard.front().is_some_and(|(_, commit)| *commit <= applied)
     }
 

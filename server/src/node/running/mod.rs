@@ -364,6 +364,7 @@ impl Running {
             self.replica.note_leader_gone(now);
         }
         self.reads.freshness.tick(now, &self.replica);
+        base.access.has_caught_up = self.reads.freshness.has_caught_up(self.replica.applied());
         self.expiry.tick(&mut Context { now, replica: &mut self.replica, base }, effects);
         if base.storage.has_keys() {
             self.moves.tick(

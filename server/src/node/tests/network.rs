@@ -1,8 +1,10 @@
 //! Tests of who is let in, and of users among nodes without TLS.
 
-use quorate_protocol::user::{ANONYMOUS, Right};
+use quorate_protocol::ConfigurationChange;
+use quorate_protocol::handshake::{HAS_USERS, UNPROTECTED};
+use quorate_protocol::user::{ANONYMOUS, Right, key_of};
 
-use super::users::{ROOT, ask, connect, read, set_users, token, with_users};
+use super::users::{ROOT, ask, connect, read, record, set_users, token, with_users};
 use super::*;
 
 const CLIENT: ClientId = 7;
@@ -130,15 +132,37 @@ fn the_last_user_is_removed_only_by_a_client_that_is_let_in_afterwards() {
 
 #[test]
 fn a_node_that_waits_for_the_users_shows_a_stranger_only_its_status() {
-    let mut world = World::formed(3, 2);
+    let mut world = World::new(3, 2);
     protect(&mut world, 3, Protection::Tls);
     world.machine(3).node.client_connected(CLIENT, &caller(ELSEWHERE[0], None, &token("root")));
     let status = || Operation::Status { histograms: false };
     assert!(!is_answered(&mut world, 3, status()));
-    world.machine(3).node.note_announcement(node_id(1), quorate_protocol::handshake::HAS_USERS);
+    world.machine(3).node.note_announcement(node_id(1), HAS_USERS);
     assert!(is_answered(&mut world, 3, status()));
     let refusal = ask(&mut world, 3, CLIENT, get(Consistency::Local, "key")).refusal();
     assert!(matches!(refusal, Refusal::NotReady(_)), "the client asks the leader: {refusal}");
+
+    let mut world = world.form();
+    world.advance(HEARTBEAT);
+    assert!(!is_answered(&mut world, 3, status()), "it has caught up, and the users are gone");
+}
+
+#[test]
+fn a_member_that_has_missed_the_removal_of_the_users_stops_no_other() {
+    let mut world = World::formed(3, 2);
+    protect(&mut world, 1, Protection::None);
+    world.machine(1).node.note_announcement(node_id(3), HAS_USERS);
+    assert!(!world.machine(1).node.exposes_users());
+}
+
+#[test]
+fn a_member_that_has_stopped_for_lack_of_protection_does_not_block_a_change_of_the_quorum() {
+    let (mut world, leader) = configuring::cluster(3, 2);
+    let (key, value) = (key_of(ANONYMOUS), record(ANONYMOUS, ADMINISTER).to_value());
+    ask(&mut world, leader, CLIENT, write(Mutation::Set { key: &key, value: &value })).receipt();
+    world.machine(leader).node.note_announcement(node_id(configuring::follower(leader)), UNPROTECTED);
+    let answer = configuring::configure(&mut world, leader, ConfigurationChange::SetQuorum(1));
+    assert!(matches!(answer.outcome(), Outcome::Members(_)), "{:?}", answer.outcome());
 }
 
 #[test]
@@ -171,7 +195,7 @@ fn a_single_unprotected_node_has_users_but_then_does_not_grow() {
     set_users(&mut world, ROOT, &[("root", ADMINISTER)]).receipt();
     assert!(!world.machine(1).node.exposes_users());
     let address = "127.0.0.1:7502".into();
-    let change = quorate_protocol::ConfigurationChange::SetAddress { node: node_id(2), address };
+    let change = ConfigurationChange::SetAddress { node: node_id(2), address };
     let told = ask(&mut world, 1, ROOT, Operation::Configure(change)).refusal().to_string();
     assert!(told.contains("users would protect nothing"), "{told}");
 }
