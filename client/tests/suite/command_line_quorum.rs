@@ -1,11 +1,12 @@
 //! What becomes of the quorum when `quorate members` adds or removes nodes.
 
+use quorate_client::Client;
 use quorate_server::testing::TestCluster;
 
 use crate::commands;
 use crate::fake::cluster::{Served, address, cluster};
 use crate::fake::node;
-use crate::programs::{PATIENCE, Program, quorate, servers};
+use crate::programs::{PATIENCE, Program, quorate, servers, wait_for};
 
 /// Starts a real cluster with `voters` members, and the further nodes up to number `last`, which wait to be added.
 fn start(voters: u8, quorum: u8, last: u8) -> TestCluster {
@@ -55,6 +56,18 @@ fn a_dead_machine_is_replaced_under_a_new_number_in_either_order() {
     check(&cluster, &[("add 4=", "3 of 4"), ("remove 3", "2 of 3")]);
     cluster.kill(node(2)).unwrap();
     check(&cluster, &[("remove 2", "2 of 2"), ("add 5=", "2 of 3")]);
+}
+
+#[test]
+fn dead_nodes_are_removed_before_those_that_the_quorum_needs() {
+    let mut cluster = start(5, 3, 5);
+    [4, 5].into_iter().for_each(|id| cluster.kill(node(id)).unwrap());
+    let client = Client::connect(cluster.addresses()).unwrap();
+    wait_for("a leader that misses both", || {
+        let status = smol::block_on(client.status(false)).ok()?;
+        (status.view().followers.iter().filter(|follower| !follower.reachable).count() == 2).then_some(())
+    });
+    check(&cluster, &[("remove 3 4 5", "2 of 2")]);
 }
 
 #[test]

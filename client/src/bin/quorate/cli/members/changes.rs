@@ -115,8 +115,13 @@ pub(super) async fn remove(
     let staying = members.configuration.voters().filter(|(node, _)| !nodes.contains(node));
     quorums_after(before, staying.count(), quorum)?;
     let leader = leader(client).await?;
+    let status = client.status(false).await.map_err(failure)?;
+    let followers = status.view().followers;
+    let is_down =
+        |node: NodeId| followers.iter().any(|follower| follower.node == node && !follower.reachable);
+    // Dead nodes go first, because each step needs a quorum of the members that it leaves.
     let mut nodes = nodes.to_vec();
-    nodes.sort_by_key(|node| Some(*node) == leader);
+    nodes.sort_by_key(|node| (Some(*node) == leader, !is_down(*node)));
     for node in nodes {
         let was_member = members.configuration.member(node).is_some();
         // If an earlier removal of this node is not complete, this call also waits for it.
