@@ -96,16 +96,17 @@ pub(super) fn of_call(error: &Error) -> Reply {
         Reason::AcrossSlots => return CROSS_SLOT,
         Reason::TooLarge => "ERR over a limit:",
         Reason::MemoryFull => "OOM",
-        Reason::Unauthenticated => "NOAUTH",
+        _ if is_unauthenticated(error) => "NOAUTH",
         Reason::NotAllowed => "NOPERM",
         _ => "ERR",
     };
     Reply::error(format!("{word} {error}"))
 }
 
-/// Whether a call has failed because the client belongs to no user.
+/// Whether a call has failed because the client belongs to no user. A cluster without users may refuse the proxy
+/// itself, which says nothing about a token, and which no login changes.
 pub(super) fn is_unauthenticated(error: &Error) -> bool {
-    error.reason() == Reason::Unauthenticated
+    error.reason() == Reason::Unauthenticated && !matches!(error, Error::Refused(why) if why.is_stranger())
 }
 
 /// Whether an error reply says that the write may have happened.
@@ -196,6 +197,13 @@ impl<'a> Refusal<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cluster_that_refuses_the_proxy_as_a_stranger_asks_for_no_login() {
+        use quorate_protocol::reason::{no_credentials, stranger};
+        assert!(is_unauthenticated(&no_credentials().into()));
+        assert!(!is_unauthenticated(&stranger().into()));
+    }
 
     #[test]
     fn each_refusal_in_the_words_of_the_proxy_has_its_cause() {

@@ -28,13 +28,9 @@ pub(in crate::redis) struct Answer {
 }
 
 impl Answer {
-    /// Whether the leader has accepted or refused the user. One without users may refuse the proxy itself.
+    /// Whether the leader has accepted or refused the user.
     pub(super) fn is_verdict(&self) -> bool {
-        match &self.result {
-            Ok(()) => true,
-            Err(Error::Refused(refusal)) if refusal.is_stranger() => false,
-            Err(error) => is_unauthenticated(error),
-        }
+        self.result.as_ref().err().is_none_or(is_unauthenticated)
     }
 }
 
