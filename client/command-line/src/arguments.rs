@@ -21,6 +21,7 @@ const PREFIX: &str = "QUORATE_";
 /// unknown, even if it does not read them itself.
 const VARIABLES_OF_OTHERS: &[&str] = &[
     // Read by `quorate`:
+    "QUORATE_CLIENTS_HAVE_CERTIFICATES",
     "QUORATE_CREDENTIALS",
     "QUORATE_REDIS_ALLOW_FLUSH",
     "QUORATE_REDIS_CERTIFICATE",

@@ -304,6 +304,9 @@ pub(super) async fn ask(client: &Client, request: Request) -> Result<Report, Err
 /// Says which address has refused the client, and what helps if a backup has older users.
 pub(super) fn refused_at(address: &str, error: Error) -> Error {
     match error.reason() {
+        _ if matches!(&error, Error::Refused(refusal) if refusal.is_stranger()) => {
+            advised(error, &format!("; that is the answer of {address}"))
+        }
         Reason::Unauthenticated | Reason::NotAllowed => advised(
             error,
             &format!(

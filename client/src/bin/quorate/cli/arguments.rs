@@ -479,6 +479,9 @@ pub(super) struct WaitArguments {
     /// Give up after this time
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration)]
     pub(super) within: Duration,
+    /// In an upgrade, accept that a node now refuses clients without a certificate
+    #[arg(long, env = "QUORATE_CLIENTS_HAVE_CERTIFICATES")]
+    pub(super) clients_have_certificates: bool,
 }
 
 /// How many nodes must store a write before the command reports success.

@@ -11,6 +11,7 @@ mod overview;
 mod releases;
 mod rows;
 mod slow;
+mod strangers;
 mod summary;
 #[cfg(test)]
 pub(super) mod tests;

@@ -10,11 +10,10 @@ use smol::Timer;
 
 use super::super::arguments::{Arguments, Format, WaitArguments};
 use super::super::exit::{Exit, Failure, say_for_now, say_progress};
-use super::super::token::is_stranger;
 use super::super::{builder, node};
 use super::goal::{Goal, later};
 use super::summary::{Cluster, answers, different_clusters};
-use super::{NoAnswer, QueriedServer, no_answer, supported, survey};
+use super::{no_answer, strangers, supported, survey};
 
 const POLL_PAUSE: Duration = Duration::from_millis(250);
 
@@ -25,7 +24,7 @@ const GOAL_HOLD_TIME: Duration = Duration::from_secs(1);
 pub(in crate::cli) async fn wait(
     arguments: &Arguments,
     token: Option<&str>,
-    WaitArguments { may_stop, up, within }: WaitArguments,
+    WaitArguments { may_stop, up, within, clients_have_certificates }: WaitArguments,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
     let goal = node(may_stop)?.map(Goal::MayStop).or(node(up)?.map(Goal::Up)).unwrap_or(Goal::AllUp);
@@ -48,6 +47,9 @@ pub(in crate::cli) async fn wait(
         Timer::after(POLL_PAUSE).await;
     };
     say_for_now("");
+    if may_stop.is_none() && !clients_have_certificates {
+        strangers::check_others(arguments, token).await?;
+    }
     match arguments.format {
         Format::Text => Ok(writeln!(out, "{verdict}")?),
         Format::Json => Ok(writeln!(out, "{}", json!({ "node": may_stop.or(up), "verdict": verdict }))?),
@@ -62,23 +64,12 @@ async fn check_goal_once(
     applied_min: Index,
 ) -> Result<(String, Index), Failure> {
     let (asked, refusal) = survey(arguments, token, &arguments.servers, Format::Text).await;
+    strangers::check_own(&asked, goal, token)?;
     if answers(&asked).next().is_none() {
         return Err(refusal.map_or_else(
             || later(no_answer(&asked)),
             |failure| Failure::new(Exit::Refused, failure.message),
         ));
-    }
-    // Applications without a certificate would fail as soon as this node leads. With a token, the node may only lack the
-    // users so far.
-    for QueriedServer { server, answer, .. } in &asked {
-        if let (Err(NoAnswer::Failed(error)), None) = (answer, token)
-            && is_stranger(error)
-        {
-            return Err(Failure::new(
-                Exit::Refused,
-                format!("the node at {server} refuses this client: {error}"),
-            ));
-        }
     }
     if let Some(message) = different_clusters(&asked) {
         return Err(Failure::new(Exit::WrongUse, format!("{message}, or choose a shard with --shard N")));
