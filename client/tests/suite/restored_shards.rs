@@ -169,6 +169,7 @@ fn an_empty_cluster_replaces_a_lost_shard() {
         let mut shards = Vec::from(two_shards());
         drop(shards.remove(lost - 1));
         let (left, empty) = (&shards[0], builder(1).shard(lost as u16).start().unwrap());
+        add("", &servers(&empty), &["anonymous", "--admin"]);
         let root = &add("", &servers(&empty), &["stranger", "--admin"]);
         let repair = ["shards", "repair", &servers(&empty)];
         assert!(refused("", &servers(left), &repair).contains("--accept-empty"));
@@ -238,6 +239,7 @@ fn a_client_that_knows_of_a_move_that_no_backup_has_finds_the_owner_after_the_re
 #[test]
 fn the_users_of_a_backup_are_not_replaced_by_those_of_an_empty_cluster() {
     let shards = two_shards();
+    add("", &servers(&shards[0]), &["anonymous", "--admin"]);
     let root = &add("", &servers(&shards[0]), &["root", "--admin"]);
     let saved = backup(&shards[1]);
     drop(shards);

@@ -353,12 +353,10 @@ fn who_accepts_connections_and_says_nothing_is_told_from_who_is_not_there() {
         let connect_timeout = if fails_first { TIMEOUT / 3 } else { Duration::from_secs(60) };
         let builder = Client::builder().servers([&address]).deadline(TIMEOUT);
         let client = builder.connect_timeout(connect_timeout).connect().unwrap();
-        let errors = [
-            sim.run(client.set("a", "1")).unwrap_err(),
-            sim.run(client.get("a")).unwrap_err(),
-            sim.run(client.watch_key(b"a").next()).unwrap().unwrap_err(),
-        ];
+        let errors = [sim.run(client.set("a", "1")).unwrap_err(), sim.run(client.get("a")).unwrap_err()];
         assert!(errors.iter().all(is_said));
+        let of_watch = sim.run(client.watch_key(b"a").next()).unwrap().unwrap_err();
+        assert!(matches!(&of_watch, Error::Stale(Some(cause)) if is_said(cause)), "{of_watch:?}");
     }
 }
 

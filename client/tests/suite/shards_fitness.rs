@@ -131,6 +131,7 @@ fn keys_with_a_ttl_count_with_all_their_memory() {
 fn a_shard_that_is_not_added_or_is_removed_is_passed_over() {
     let (waiting, (first, second, client)) =
         (builder(1).shard(3).start().unwrap(), added(builder(1), builder(1)));
+    add("", &servers(&first), &["anonymous", "--admin"]);
     let root = add("", &servers(&first), &["root", "--admin"]);
     block_on(client.shards().remove(2)).unwrap();
     let late = add(&root, &servers(&first), &["late", "--admin"]);

@@ -30,6 +30,7 @@ fn each_reason_becomes_its_released_bytes_and_comes_back() {
         Obstacle::MemoryFull.into(),
         Obstacle::DiskStalled.into(),
         Refusal::HistoryLost { after: 1, oldest: 2 },
+        reason::stranger(),
     ];
     let lines = refusals.map(|refusal| {
         let bytes = postcard::to_stdvec(&refusal).unwrap();

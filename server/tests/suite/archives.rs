@@ -122,6 +122,7 @@ fn a_dry_run_fails_for_settings_with_which_the_node_would_not_start() {
         ("--cluster other", "but \"quorate\" in the data directory"),
         ("--durability os", "but fsync in the data directory"),
         ("--leader 1", "but not set in the data directory"),
+        ("--listen 0.0.0.0:7401", "would be open to other machines"),
         ("--tls missing", "would not start: missing"),
         ("--http 127.0.0.1:7401", "use the same port"),
         ("--listen 192.0.2.254:7401", "use an address of this machine"),
@@ -135,7 +136,9 @@ fn a_dry_run_fails_for_settings_with_which_the_node_would_not_start() {
     assert!(shell(path, 0, &format!("{dry_run} --data mistyped")).contains("nothing would be replaced"));
     // The running node has its port, and Kubernetes leaves --advertise out.
     shell(path, 0, &format!("{dry_run} --listen $(grep -om1 '127.0.0.1:[1-9][0-9]*' node.log)"));
-    let flags = format!("tool restore backup.tar --data new --dry-run {others} --listen 0.0.0.0:7401");
+    let flags = format!(
+        "tool restore backup.tar --data new --dry-run {others} --listen 0.0.0.0:7401 --trust-network"
+    );
     assert!(!shell(path, 1, &flags).contains("would not start"));
 }
 

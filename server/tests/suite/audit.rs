@@ -14,7 +14,7 @@ fn start(cluster: &Cluster, node: u8, more: &[&str]) -> Server {
     let at = arguments.iter().position(|argument| argument == "--leader").unwrap();
     arguments.drain(at..at + 2);
     let mut command = command(PROGRAM);
-    command.args(arguments).args(more);
+    command.args(arguments).arg("--trust-network").args(more);
     Server::start(command, &cluster.directory.path().join(format!("node-{node}.log")))
 }
 

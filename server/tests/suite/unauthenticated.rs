@@ -222,11 +222,6 @@ fn the_default_check_of_haproxy_finds_the_leader() {
     assert_eq!([check("/leader").0, check("/replica").0], [200, 503]);
 }
 
-#[test]
-fn users_without_tls_get_a_warning() {
-    Node::closed("").0.server.wait_logged("has users, but this node takes connections without TLS");
-}
-
 fn assert_private(path: &Path) {
     let mode = fs::metadata(path).unwrap().permissions().mode() & 0o777;
     assert_eq!(mode, if path.is_dir() { 0o700 } else { 0o600 }, "{}", path.display());

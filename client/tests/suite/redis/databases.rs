@@ -85,7 +85,11 @@ fn each_command_with_a_key_takes_a_database_and_messages_name_it() {
 
     let root = add("", &servers(&cluster), &["root", "--admin"]);
     let shop = add(&root, &servers(&cluster), &["shop", "--database", "2", "--read", ""]);
-    assert!(quorate(&servers(&cluster), &["users"]).printed().contains("read all keys in database 2"));
+    assert!(
+        crate::programs::users::quorate_as(&root, &servers(&cluster), &["users"])
+            .printed()
+            .contains("read all keys in database 2")
+    );
     let said = proxy.connect().ask(&format!("AUTH {shop} ; SELECT 1 ; GET cart/7"));
     assert!(
         said.contains("\"cart/\" in database 1") && said.contains("shop --database 1 --read cart/'"),
