@@ -9,9 +9,10 @@ use quorate_protocol::shard::{ShardId, shard_of, slot_of};
 use quorate_protocol::{Index, limits, user};
 
 use super::Data;
+use super::steps::{Action, Step, Steps};
 use super::update::write_batches;
 use crate::model::lock;
-use crate::{Client, Consistency, Error, ErrorKind, KeyRange, Refusal, SessionToken, Written};
+use crate::{Client, Condition, Consistency, Error, ErrorKind, KeyRange, Refusal, SessionToken, Written};
 
 /// The most keys that one batch of [`Client::delete_range`] removes. A page of a scan is such a batch.
 const DELETES_MAX: usize = 1000;
@@ -82,15 +83,14 @@ impl<'a> Deletion<'a> {
         self.client.operation(self.visit_pages(range, Some(tell))).await
     }
 
-    /// Deletes these keys, with one write in each shard. Calls `tell` as [`delete`](Self::delete) does.
+    /// Deletes keys with one write in each shard, if their conditions hold. Returns whether all did. Calls `tell` as
+    /// [`delete`](Self::delete) does.
     pub async fn delete_keys(
         &self,
-        keys: &[&[u8]],
+        keys: &[(&[u8], Option<Condition<'_>>)],
         tell: impl Fn(FirstEntry),
-    ) -> Result<Vec<Written>, Error> {
-        let written = self.delete_page(keys).await?;
-        self.confirm(&written).into_iter().for_each(tell);
-        Ok(written)
+    ) -> Result<bool, Error> {
+        Ok(self.delete_page(keys, tell).await?.iter().all(Written::applied))
     }
 
     /// Counts the keys that [`delete`](Self::delete) would remove.
@@ -121,34 +121,49 @@ impl<'a> Deletion<'a> {
         let mut goes_on = true;
         while goes_on && let Some(page) = scan.next_page().await.transpose()? {
             goes_on = page.items.iter().all(|item| is_within(&item.key));
-            let mut found: Vec<_> = page.items.iter().map(|item| &item.key[..]).collect();
-            found.retain(|key| is_within(key) && !user::is_reserved(key));
+            let mut found: Vec<_> = page.items.iter().map(|item| (&item.key[..], None)).collect();
+            found.retain(|(key, _)| is_within(key) && !user::is_reserved(key));
             let Some(tell) = &tell else {
                 removed += found.len() as u64;
                 continue;
             };
-            let written = self.delete_keys(&found, tell).await?;
+            let written = self.delete_page(&found, tell).await?;
             removed += written.iter().map(|written| u64::from(written.existed().unwrap_or(0))).sum::<u64>();
         }
         Ok(removed)
     }
 
-    async fn delete_page(&self, keys: &[&[u8]]) -> Result<Vec<Written>, Error> {
-        self.note_lower_bounds(keys);
-        let written = write_batches(self.client, keys, |key| key, |key| self.client.delete(*key)).await;
+    async fn delete_page(
+        &self,
+        keys: &[(&[u8], Option<Condition<'_>>)],
+        tell: impl Fn(FirstEntry),
+    ) -> Result<Vec<Written>, Error> {
+        self.note_lower_bounds(keys.iter().map(|(key, _)| *key));
+        let written = write_batches(
+            self.client,
+            keys,
+            |(key, _)| key,
+            |(key, condition)| {
+                let step = Step { key: (*key).into(), condition: condition.clone(), action: Action::Delete };
+                self.client.write(Steps::One(step))
+            },
+        )
+        .await;
         // With shards, an error is about only one of several batches.
         let is_unknown =
             |error: &Error| error.kind() == ErrorKind::OutcomeUnknown || self.client.is_sharded();
         if !written.as_ref().is_err_and(is_unknown) {
             lock(&self.first_entries).retain(|_, entry| entry.is_confirmed);
         }
-        written
+        let written = written?;
+        self.confirm(&written).into_iter().for_each(tell);
+        Ok(written)
     }
 
     /// A delete comes after the entry at which the scan has found the key.
-    fn note_lower_bounds(&self, keys: &[&[u8]]) {
+    fn note_lower_bounds<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         let routing = &self.client.handle.routing;
-        let owners: BTreeSet<_> = keys.iter().map(|key| routing.router.owner(slot_of(key))).collect();
+        let owners: BTreeSet<_> = keys.map(|key| routing.router.owner(slot_of(key))).collect();
         for owner in owners {
             let seen = SessionToken(routing.at(owner).sessions.seen());
             let bound = FirstEntry { shard: seen.shard(), index: seen.index() + 1, is_confirmed: false };
@@ -158,7 +173,8 @@ impl<'a> Deletion<'a> {
 
     /// Notes and returns the first entries of the shards that had none before these batches.
     fn confirm(&self, written: &[Written]) -> Vec<FirstEntry> {
-        let mut tokens: Vec<_> = written.iter().map(Written::token).collect();
+        let mut tokens: Vec<_> =
+            written.iter().filter(|written| written.applied()).map(Written::token).collect();
         tokens.sort_by_key(|token| (token.shard(), token.index()));
         let mut new = Vec::new();
         for token in tokens {

@@ -30,7 +30,7 @@ pub use crate::shards::join_all;
 use crate::shards::{HOME, Router};
 use crate::{
     Builder, Client, Condition, Conditional, Driver, Entry, Error, KeyRange, NodeStatus, Receipt,
-    SessionToken, WriteCall, Written,
+    SessionToken, Watch, WriteCall, Written,
 };
 
 /// Any steps but an increment, as one write. It is `Ok` also if a condition does not hold.
@@ -59,6 +59,11 @@ pub fn add<'a>(client: &'a Client, key: &'a [u8], amount: i64) -> CallFuture<'a,
 /// Reads keys at one log position, with the time of the node.
 pub fn records<'a>(client: &'a Client, keys: &'a [Data<'a>], values: bool) -> CallFuture<'a, Records> {
     Box::pin(client.records(keys, values))
+}
+
+/// A watch that begins at the leader, which has applied all that a read can have shown.
+pub fn watch_at_leader(client: &Client, range: &KeyRange) -> Watch {
+    Watch::at_leader(client.clone(), range.borrowed())
 }
 
 /// Returns the shard that probably has the key of `write`, and does not send the write.

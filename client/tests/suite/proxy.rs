@@ -41,6 +41,8 @@ struct Shared {
 struct State {
     network: Network,
     requests: Vec<Vec<u8>>,
+    /// Whether a request or an answer has had to wait since the network was last set.
+    is_holding: bool,
     is_dropped: bool,
 }
 
@@ -61,8 +63,14 @@ impl Proxy {
     }
 
     pub(crate) fn set(&self, network: Network) {
-        self.0.state.lock().unwrap().network = network;
+        let mut state = self.0.state.lock().unwrap();
+        state.network = network;
+        state.is_holding = false;
         self.0.changed.notify_all();
+    }
+
+    pub(crate) fn is_holding(&self) -> bool {
+        self.0.state.lock().unwrap().is_holding
     }
 
     /// Returns the number of requests so far that contain this text.
@@ -109,7 +117,9 @@ impl Shared {
                 Network::Holding(text) => !are_answers && String::from_utf8_lossy(&bytes).contains(text),
                 network => network == Network::Paused,
             };
-            let mut state = self.changed.wait_while(self.state.lock().unwrap(), waits).unwrap();
+            let mut state = self.state.lock().unwrap();
+            state.is_holding |= waits(&mut state);
+            let mut state = self.changed.wait_while(state, waits).unwrap();
             match (state.network, are_answers) {
                 (Network::Cut, _) => return Ok(()),
                 (_, true) => bytes = self.readdressed(&bytes[frame::HEADER_BYTES..]).unwrap_or(bytes),

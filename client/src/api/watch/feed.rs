@@ -42,6 +42,8 @@ pub(super) struct Subject {
     pub(super) range: OwnedRange,
     /// An error if the range or key is not valid.
     pub(super) is_right: Result<(), InvalidRequest>,
+    /// Which replica is asked first.
+    pub(super) target: Target,
 }
 
 impl Subject {
@@ -126,7 +128,7 @@ impl Feed {
         let position = Position(Arc::new(Mutex::new(after)));
         let (shared, owned, target) = match at {
             Some(AtShard { shared, owned, target }) => (shared, Some(owned), target),
-            None => (subject.client.handle.shared.clone(), None, Target::Any),
+            None => (subject.client.handle.shared.clone(), None, subject.target),
         };
         let staleness = Box::new(Staleness::new(subject.client.deadline));
         let state = WatchState {

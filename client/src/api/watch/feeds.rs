@@ -261,6 +261,7 @@ impl Sharded {
 async fn find(subject: Arc<Subject>, detail: Detail, from: Option<ResumePoint>) -> Result<Sharded, Error> {
     subject.is_right.clone()?;
     let (client, slots) = (&subject.client, subject.slots());
+    let first_target = subject.target;
     let (routing, deadline) =
         (&client.handle.routing, client.handle.shared.calls.enter(client.deadline)?.deadline);
     let begin = |shared, owned, after, target| {
@@ -302,7 +303,7 @@ async fn find(subject: Arc<Subject>, detail: Detail, from: Option<ResumePoint>) 
         Some(_) => {
             let resume = |(slots, after): (Slots, Token)| async move {
                 let attempt = |target| begin(routing.at(shard_of(after)), slots.clone(), Some(after), target);
-                let mut begun = attempt(Target::Any).await;
+                let mut begun = attempt(first_target).await;
                 // The token may be from just before its shard has taken the slots.
                 if begun.as_ref().is_err_and(Error::is_moved) {
                     let report = routing.router.follow(shard_of(after), client.deadline).await?;

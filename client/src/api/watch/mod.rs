@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 use futures_lite::{Stream, StreamExt};
 use quorate_protocol::request::{Range, RangeEnd, check_key};
 
-use crate::cluster::call::Detail;
+use crate::cluster::call::{Detail, Target};
 use crate::shards::ResumePoint;
 use crate::{Change, Client, Error, SessionToken, WatchPosition};
 pub use batches::Batches;
@@ -90,13 +90,17 @@ pub struct Watch(Feeds);
 
 impl Watch {
     pub(crate) fn new(client: Client, range: Range<'_>) -> Self {
-        Self::of(Subject { client, range: range.into(), is_right: range.check() })
+        Self::of(Subject { client, range: range.into(), is_right: range.check(), target: Target::Any })
+    }
+
+    pub(crate) fn at_leader(client: Client, range: Range<'_>) -> Self {
+        Self::of(Subject { client, range: range.into(), is_right: range.check(), target: Target::Leader })
     }
 
     pub(crate) fn of_key(client: Client, key: &[u8]) -> Self {
         let end = [key, &[0]].concat();
         let range = Range { start: key, end: RangeEnd::Before(&end) };
-        Self::of(Subject { client, range: range.into(), is_right: check_key(key) })
+        Self::of(Subject { client, range: range.into(), is_right: check_key(key), target: Target::Any })
     }
 
     fn of(subject: Subject) -> Self {

@@ -37,6 +37,13 @@ fn the_delete_of_a_key_that_has_not_arrived_is_written_whatever_is_sent_with_it(
 }
 
 #[test]
+fn a_flush_deletes_shared_keys_although_they_take_no_condition() {
+    let (clusters, _) = regions();
+    let proxy = Proxy::start(&clusters[1], &["--allow-flush"]);
+    assert_eq!(proxy.connect().ask("SET s/a 1 ; SET b 1 ; FLUSHDB ; DBSIZE"), "+OK ; +OK ; +OK ; :0");
+}
+
+#[test]
 fn the_delete_of_an_absent_key_is_no_change_for_a_watch() {
     let (_cluster, proxy) = super::small(&[]);
     assert!(proxy.connect().ask("WATCH a ; DEL a ; MULTI ; INCR a ; EXEC").ends_with("*[:1]"));

@@ -126,6 +126,24 @@ fn a_watch_is_told_of_its_range_alone_and_how_far_it_is_about_once_a_second() {
 }
 
 #[test]
+fn a_watch_from_the_past_is_told_once_that_it_has_caught_up_without_waiting_for_the_second() {
+    let mut world = World::formed(1, 1);
+    let token = |index| Token { term: 1, index };
+    for key in ["a", "b", "b"] {
+        world.ask(1, set(key, "1"));
+    }
+    let Operation::Watch { range, .. } = watch_prefix("a") else { unreachable!() };
+    for (after, positions) in [(1, &[1, 4][..]), (2, &[2, 4]), (4, &[4])] {
+        world.request(1, 7, after, Operation::Watch { range, after: Some(token(after)) });
+        let told = Vec::from_iter(world.answers(1).iter().map(|answer| page(answer).0.index));
+        assert_eq!(told, positions);
+    }
+    write_many(&mut world, 1);
+    world.advance(Duration::from_millis(900));
+    assert!(world.answers(1).is_empty(), "now they are ordinary watches");
+}
+
+#[test]
 fn a_watch_goes_on_across_an_election_and_can_be_resumed_at_another_replica() {
     let (mut world, leader) = World::elected(3, 2);
     let others: Vec<_> = world.ids().filter(|id| *id != leader).collect();

@@ -58,8 +58,12 @@ pub(super) const TOO_BUSY: Reply = static_error(
      --watch-history-mib of the nodes, or start `quorate redis` with --split-across-slots",
 );
 pub(super) const FLUSH_TOO_LARGE: Reply = static_error(
-    "ERR the flush is too large to be atomic, so nothing was deleted: one write takes 4,096 keys. For a cache, start \
-     `quorate redis` with --split-across-slots",
+    "ERR the flush is too large to be atomic, so nothing was deleted: one write takes 4,096 keys and 2 MiB. For a cache, \
+     start `quorate redis` with --split-across-slots",
+);
+pub(super) const FLUSH_TOO_BUSY: Reply = static_error(
+    "ERR the flush is too slow to be atomic while its keys keep changing, so nothing was deleted: try again, or for a \
+     cache start `quorate redis` with --split-across-slots",
 );
 pub(super) const NO_FLUSH: Reply = static_error(
     "ERR this would delete all keys of database 0, also locks and the keys of other applications: use FLUSHDB in \
@@ -222,6 +226,7 @@ mod tests {
             (PATTERN_TOO_SLOW, Cause::Limit),
             (TOO_BUSY, Cause::Limit),
             (FLUSH_TOO_LARGE, Cause::Limit),
+            (FLUSH_TOO_BUSY, Cause::Limit),
             (TOO_MANY_READS, Cause::Limit),
             (script_over_limit("is too long", "Shorten it"), Cause::Limit),
         ] {

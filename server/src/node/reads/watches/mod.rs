@@ -7,6 +7,7 @@
 //! Every page tells the client the position of its watch. If nothing changes in the range, the node sends the
 //! position about once a second. The client can continue from this position at any replica. The position is a
 //! log index, and only committed entries are applied, so the later changes are the same everywhere.
+//! A watch that begins in the past is sent its position as soon as it has caught up, as a reader may be waiting for that.
 //! A node that stops sends the position once more, as its history begins at its newest checkpoint after a restart.
 //!
 //! A [stale](Freshness::is_stale) node *warns* its watches with an empty page that repeats their position. It does not

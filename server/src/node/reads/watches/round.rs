@@ -86,7 +86,16 @@ impl<E: Effects> Round<'_, E> {
     fn move_all(&mut self, from: Stage, to: Stage) {
         for (_, id) in self.watches.table.all_in_stage(from, Index::MAX) {
             let position = self.position(id);
-            self.watches.table.put(id, (to, position));
+            self.put(id, to, position);
+        }
+    }
+
+    /// Moves a watch to a stage. If it has caught up from the past, this round tells its client so.
+    fn put(&mut self, id: WatchId, stage: Stage, position: Index) {
+        let table = &mut self.watches.table;
+        table.put(id, (stage, position));
+        if stage == Stage::Live && table.get(id).is_in_past() {
+            table.set_alarm(id, self.now);
         }
     }
 
@@ -138,9 +147,10 @@ impl<E: Effects> Round<'_, E> {
             shard::moved()
         } else {
             let stage = if index < self.watches.live.through() { Stage::Parked } else { Stage::Live };
-            table.put(id, (stage, index));
+            table.get(id).present = applied;
             table.set_alarm(id, if self.watches.is_stale { self.now } else { self.now + POSITION_INTERVAL });
-            return self.send_page(id, index, Vec::new());
+            self.send_page(id, index, Vec::new());
+            return self.put(id, stage, index);
         };
         table.end(id, refusal, self.effects);
     }
@@ -162,7 +172,7 @@ impl<E: Effects> Round<'_, E> {
             self.move_all(Stage::CatchingUp, Stage::Live);
             // A watch that is parked at the end lacks nothing, so no look takes it.
             while let Some((position, id)) = self.next_parked((end, 0)) {
-                self.watches.table.put(id, (Stage::Live, position));
+                self.put(id, Stage::Live, position);
             }
             self.watches.catching_up = Reader::default();
         }
@@ -239,8 +249,8 @@ impl<E: Effects> Round<'_, E> {
         bytes
     }
 
-    /// Handles the alarm of a watch: tells the client the position, if it has not been told one for a while, and
-    /// warns it if this node is stale.
+    /// Handles the alarm of a watch: tells the client the position, if it has not been told one for a while or
+    /// has caught up, and warns it if this node is stale.
     fn handle_alarm(&mut self, id: WatchId) {
         let watch = self.watches.table.get(id);
         let ((stage, _), (told, told_at)) = (watch.cursor(), watch.told);
@@ -248,7 +258,8 @@ impl<E: Effects> Round<'_, E> {
             return self.maybe_begin(id);
         }
         let is_stale = self.watches.is_stale;
-        if self.now < told_at + POSITION_INTERVAL && watch.is_warned == is_stale {
+        let is_due = self.now >= told_at + POSITION_INTERVAL || watch.is_in_past();
+        if !is_due && watch.is_warned == is_stale {
             return self.watches.table.set_alarm(id, told_at + POSITION_INTERVAL);
         }
         self.watches.table.set_alarm(id, self.now + POSITION_INTERVAL);

@@ -34,6 +34,8 @@ pub(super) struct Watch {
     pub(super) told: (Index, Time),
     /// Whether the last page has warned that this node is stale, and the node still is.
     pub(super) is_warned: bool,
+    /// The last applied entry when the watch began. The client is told as soon as the watch has reached it.
+    pub(super) present: Index,
     cursor: Cursor,
     /// When the watch is visited next, even if nothing changes in its range.
     alarm: Time,
@@ -89,6 +91,7 @@ impl Watch {
             owned,
             told: (0, Time::ZERO),
             is_warned: false,
+            present: 0,
             cursor: (Stage::Waiting, 0),
             alarm: Time::MAX,
         }
@@ -100,6 +103,11 @@ impl Watch {
 
     pub(super) fn cursor(&self) -> Cursor {
         self.cursor
+    }
+
+    /// Whether the watch began in the past, and its client does not know yet that it has caught up.
+    pub(super) fn is_in_past(&self) -> bool {
+        self.told.0 < self.present
     }
 
     /// The memory that the range and the copy of its prefix take.

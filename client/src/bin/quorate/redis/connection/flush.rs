@@ -1,16 +1,19 @@
 //! `FLUSHDB` and `FLUSHALL`: one write that deletes all keys, or many if the flush may be split.
 
-use quorate_client::internal::{self, Action, Deletion, FirstEntry, Step};
-use quorate_client::{Client, Condition, Entry, Error, ErrorKind, Index, KeyRange, Written};
-use quorate_protocol::limits::BATCH_MUTATIONS_MAX;
-use quorate_protocol::user::is_reserved;
+use std::time::Instant;
 
-use super::key_space::{entries, ranges};
+use quorate_client::internal::{Deletion, FirstEntry};
+use quorate_client::{Condition, Entry, Error, ErrorKind, KeyRange, Reason};
+use quorate_command_line::database::Database;
+use quorate_protocol::limits::BATCH_MUTATIONS_MAX;
+
+use super::key_space::{ranges, read_all};
 use super::session::Failure;
 use crate::redis::Splitting;
 use crate::redis::commands::{Command, one_of};
-use crate::redis::engine::User;
-use crate::redis::errors::{CROSS_SLOT, FLUSH_TOO_LARGE, NO_FLUSH, SYNTAX};
+use crate::redis::engine::changes::is_history_lost;
+use crate::redis::engine::{Hold, User};
+use crate::redis::errors::{CROSS_SLOT, FLUSH_TOO_BUSY, FLUSH_TOO_LARGE, NO_FLUSH, SYNTAX};
 use crate::redis::proxy::Proxy;
 use crate::redis::resp::Reply;
 
@@ -29,7 +32,9 @@ pub(super) async fn run(proxy: &Proxy, user: &User, command: &Command) -> Result
     let deletion = Deletion::new(&user.client);
     let done = match proxy.settings.splitting {
         Splitting::Allowed => in_parts(&deletion, ranges, log).await,
-        Splitting::Forbidden => at_once(user, &deletion, &ranges, log).await,
+        Splitting::Forbidden => {
+            at_once(proxy, user, &deletion, (!is_all).then_some(command.database), log).await
+        }
     };
     deletion.unconfirmed().into_iter().for_each(log);
     done.map(|()| Reply::OK)
@@ -49,64 +54,74 @@ async fn in_parts(
     Ok(())
 }
 
+/// Deletes the keys of one moment, if none has changed since. So a write that adds a key either goes as a whole, or has
+/// touched no deleted key, and stays as a whole.
 async fn at_once(
+    proxy: &Proxy,
     user: &User,
     deletion: &Deletion<'_>,
-    ranges: &[KeyRange],
+    database: Option<Database>,
     log: impl Fn(FirstEntry),
 ) -> Result<(), Failure> {
-    let found = written_before(&user.client, ranges, Index::MAX).await?;
-    // The read has brought the layout up to date.
-    if user.layout().is_sharded {
-        return Err(CROSS_SLOT.into());
-    }
-    if found.len() > BATCH_MUTATIONS_MAX {
-        return Err(FLUSH_TOO_LARGE.into());
-    }
-    if found.is_empty() {
-        return Ok(());
-    }
-    let keys: Vec<_> = found.iter().map(|entry| &entry.key[..]).collect();
-    let written = deletion.delete_keys(&keys, log).await?;
-    let flushed_at = written.iter().map(Written::revision).min().unwrap_or_default();
-    delete_missed(&user.client, ranges, flushed_at).await.map_err(|error| partly_done(&error))
-}
-
-/// Deletes the keys that were created between the flush's read and its write. Otherwise half of an `MSET` could stay.
-///
-/// This ends, as each round either deletes keys, or finds that one was written again, and then belongs after the flush.
-async fn delete_missed(client: &Client, ranges: &[KeyRange], flushed_at: Index) -> Result<(), Error> {
-    loop {
-        let mut missed = written_before(client, ranges, flushed_at).await?;
-        if missed.is_empty() {
+    let deadline = Instant::now() + user.client.deadline();
+    let mut hold = None;
+    while Instant::now() < deadline {
+        let found = match find(proxy, user, database).await {
+            Err(Failure::Call(error)) if is_history_lost(&error) => continue,
+            found => found?,
+        };
+        if delete_unchanged(deletion, &found, &log).await? {
             return Ok(());
         }
-        missed.truncate(BATCH_MUTATIONS_MAX);
-        let delete = |entry: &Entry| {
-            let condition = Some(Condition::Revision(entry.revision));
-            internal::write_steps(
-                client,
-                vec![Step { key: entry.key.clone().into(), condition, action: Action::Delete }],
-            )
-        };
-        internal::write_batches(client, &missed, |entry| &entry.key, delete).await?;
-    }
-}
-
-/// The keys whose last write was before a log entry. The search ends once they are too many for one write.
-async fn written_before(client: &Client, ranges: &[KeyRange], index: Index) -> Result<Vec<Entry>, Error> {
-    let mut found = Vec::new();
-    for range in ranges {
-        let mut all = entries(client, range.clone(), BATCH_MUTATIONS_MAX + 1);
-        while found.len() <= BATCH_MUTATIONS_MAX
-            && let Some(page) = all.next_page().await.transpose()?
-        {
-            found.extend(
-                page.entries.into_iter().filter(|entry| entry.revision < index && !is_reserved(&entry.key)),
-            );
+        // A writer that never pauses would win each time.
+        if hold.as_ref().is_none_or(Hold::is_spent) {
+            drop(hold.take());
+            hold = Hold::begin(user, &Vec::from_iter(found.iter().map(|entry| &entry.key[..]))).await;
         }
     }
+    Err(FLUSH_TOO_BUSY.into())
+}
+
+/// The keys of one database or of all, at one moment. Fails if one write cannot take them.
+async fn find(proxy: &Proxy, user: &User, database: Option<Database>) -> Result<Vec<Entry>, Failure> {
+    let check = |count| match count {
+        // The read has brought the layout up to date.
+        _ if user.layout().is_sharded => Err(CROSS_SLOT),
+        ..=BATCH_MUTATIONS_MAX => Ok(()),
+        _ => Err(FLUSH_TOO_LARGE),
+    };
+    let mut found = Vec::new();
+    let take = |page: Vec<Entry>| {
+        found.extend(page);
+        check(found.len()).map(|()| 0)
+    };
+    let changed = read_all(proxy, user, database, database.unwrap_or_default().prefix(), take).await?;
+    found.retain(|entry| !changed.contains_key(&entry.key));
+    found.extend(changed.into_values().flatten());
+    check(found.len())?;
     Ok(found)
+}
+
+/// Returns false, and deletes nothing, if one of the keys has changed.
+async fn delete_unchanged(
+    deletion: &Deletion<'_>,
+    found: &[Entry],
+    log: impl Fn(FirstEntry),
+) -> Result<bool, Failure> {
+    let mut keys =
+        Vec::from_iter(found.iter().map(|entry| (&entry.key[..], Some(Condition::Revision(entry.revision)))));
+    let deleted = match deletion.delete_keys(&keys, &log).await {
+        // Keys that regions share may take no condition.
+        Err(error) if error.reason() == Reason::Other => {
+            keys.iter_mut().for_each(|(_, condition)| *condition = None);
+            deletion.delete_keys(&keys, &log).await
+        }
+        deleted => deleted,
+    };
+    match deleted {
+        Err(error) if error.reason() == Reason::TooLarge => Err(FLUSH_TOO_LARGE.into()),
+        deleted => Ok(deleted?),
+    }
 }
 
 fn partly_done(error: &Error) -> Failure {

@@ -2,9 +2,10 @@
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
+use std::time::Instant;
 
 use quorate_client::internal;
-use quorate_client::{Client, Entries, Entry, KeyRange};
+use quorate_client::{Client, Entries, Entry, KeyRange, starting_with};
 use quorate_command_line::database::{Database, NAMESPACE};
 use quorate_protocol::limits::SCAN_ITEMS_MAX;
 use quorate_protocol::request::{Range, RangeEnd};
@@ -28,8 +29,11 @@ const AFTER_NAMESPACE: &[u8] = b"\xffredis0";
 pub(super) async fn answer(proxy: &Proxy, user: &User, command: &Command) -> Result<Reply, Failure> {
     match command.name() {
         "scan" => scan(user, command).await,
-        "keys" => keys(proxy, user, command.database, &Pattern::new(&command[1])?).await,
-        "dbsize" => count(proxy, user, command.database).await,
+        "keys" => {
+            let pattern = Pattern::new(&command[1])?;
+            until_at_one_moment(user, async || keys(proxy, user, command.database, &pattern).await).await
+        }
+        "dbsize" => until_at_one_moment(user, async || count(proxy, user, command.database).await).await,
         _ => flush::run(proxy, user, command).await,
     }
 }
@@ -52,7 +56,7 @@ pub(super) fn ranges(database: Database, prefix: &[u8], after: Option<&[u8]>) ->
     below.into_iter().chain([range(AFTER_NAMESPACE, RangeEnd::Prefix(prefix))]).collect()
 }
 
-pub(super) fn entries(client: &Client, range: KeyRange, items_per_page: usize) -> Entries {
+fn entries(client: &Client, range: KeyRange, items_per_page: usize) -> Entries {
     client.scan(range).keys_only().items_per_page(items_per_page).entries()
 }
 
@@ -98,7 +102,7 @@ async fn keys(proxy: &Proxy, user: &User, database: Database, pattern: &Pattern)
         names.extend(found);
         Ok(bytes)
     };
-    let changed = read_all(proxy, user, database, &pattern.prefix(), take).await?;
+    let changed = read_all(proxy, user, Some(database), &database.stored(&pattern.prefix()), take).await?;
     if !changed.is_empty() {
         names.retain(|name| !changed.contains_key(&database.stored(name)[..]));
         names.extend(matching(database, pattern, changed.into_values().flatten())?);
@@ -122,7 +126,7 @@ async fn count(proxy: &Proxy, user: &User, database: Database) -> Result<Reply, 
         counted.extend(page.iter().map(|entry| hasher.hash_one(&entry.key)));
         Ok(size_of_val(&counted[..]))
     };
-    let changed = read_all(proxy, user, database, b"", take).await?;
+    let changed = read_all(proxy, user, Some(database), database.prefix(), take).await?;
     if !changed.is_empty() {
         let hashes: HashSet<_> = changed.keys().map(|key| hasher.hash_one(key)).collect();
         count -= counted.ok_or(TOO_BUSY)?.iter().filter(|hash| hashes.contains(hash)).count();
@@ -131,40 +135,64 @@ async fn count(proxy: &Proxy, user: &User, database: Database) -> Result<Reply, 
     Ok(count.into())
 }
 
-/// Reads the keys that begin with `prefix`. `take` gets each page, and returns how many bytes it holds by then.
+/// Repeats a read while the nodes lack the changes between its requests. The next time there may be none.
+async fn until_at_one_moment(
+    user: &User,
+    read: impl AsyncFn() -> Result<Reply, Failure>,
+) -> Result<Reply, Failure> {
+    let deadline = Instant::now() + user.client.deadline();
+    while Instant::now() < deadline {
+        match read().await {
+            Err(Failure::Call(error)) if changes::is_history_lost(&error) => {}
+            reply => return reply,
+        }
+    }
+    Err(TOO_BUSY.into())
+}
+
+/// Reads the stored keys that begin with `start`, of one database or of all. `take` gets each page, and returns how many
+/// bytes it holds by then.
 ///
 /// Returns the changes that bring all pages to one moment; none if the read may be split, or spans shards.
-async fn read_all(
+pub(super) async fn read_all(
     proxy: &Proxy,
     user: &User,
-    database: Database,
-    prefix: &[u8],
+    database: Option<Database>,
+    start: &[u8],
     mut take: impl FnMut(Vec<Entry>) -> Result<usize, Reply>,
 ) -> Result<Changes, Failure> {
     let is_atomic = proxy.settings.splitting == Splitting::Forbidden;
-    let start = &database.stored(prefix)[..];
+    let is_in_database =
+        |key: &[u8]| Database::of(key).is_some_and(|own| database.is_none_or(|wanted| wanted == own));
+    let is_wanted = |key: &[u8]| key.starts_with(start) && is_in_database(key) && !is_reserved(key);
     let mut span = Span::default();
     let mut held = proxy.counts.hold();
-    for range in ranges(database, prefix, None) {
-        let mut all = entries(&user.client, range, SCAN_ITEMS_MAX);
-        while let Some(page) = all.next_page().await.transpose()? {
-            span.extend_to(page.token);
-            let bytes = take(page.entries)?;
-            held.set(bytes);
-            if bytes > proxy.counts.room() {
-                return Err(REPLY_TOO_LARGE.into());
+    let all = starting_with(start);
+    // A page may run through the gap of database 0, so that a small cluster takes only one request.
+    let mut rest = is_in_database(start).then(|| all.clone());
+    while let Some(range) = rest
+        && let Some(mut page) = entries(&user.client, range, SCAN_ITEMS_MAX).next_page().await.transpose()?
+    {
+        rest = match page.entries.last() {
+            _ if !page.more => None,
+            Some(last) if database == Some(Database::default()) && last.key.starts_with(NAMESPACE) => {
+                Some(Range { start: AFTER_NAMESPACE, end: RangeEnd::Prefix(start) }.into())
             }
+            last => last.map(|last| internal::above(&all, &last.key)),
+        };
+        span.extend_to(page.token);
+        page.entries.retain(|entry| is_wanted(&entry.key));
+        let bytes = take(page.entries)?;
+        held.set(bytes);
+        if bytes > proxy.counts.room() {
+            return Err(REPLY_TOO_LARGE.into());
         }
     }
     // The read has brought the layout up to date.
     if !is_atomic || !span.has_entries() || changes::spans_shards(&user.layout(), start) {
         return Ok(Changes::new());
     }
-    let mut changed = match changes::of_prefix(&user.client, &user.layout(), start, span).await {
-        Err(error) if changes::is_history_lost(&error) => return Err(TOO_BUSY.into()),
-        changed => changed?,
-    };
-    changed
-        .retain(|key, _| key.starts_with(start) && Database::of(key) == Some(database) && !is_reserved(key));
+    let mut changed = changes::of_prefix(&user.client, &user.layout(), start, span).await?;
+    changed.retain(|key, _| is_wanted(key));
     Ok(changed)
 }

@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use async_io::Timer;
 use futures_lite::{StreamExt, future};
-use quorate_client::internal::{join_all, within};
+use quorate_client::internal::{self, join_all, within};
 use quorate_client::{Client, Entry, Error, Event, KeyRange, Reason, Refusal, SessionToken, exactly, prefix};
 use quorate_protocol::shard::Slots;
 
 use super::Layout;
 use crate::redis::resp::Bytes;
 
-/// The least time that a watch gets. While its range is quiet, a node reports the position only once a second.
+/// The least time that a watch gets. A node of an older release reports the position of a quiet range only once a second.
 const WATCH_TIME_MIN: Duration = Duration::from_secs(2);
 
 /// What each changed key has become; none if it is gone. The nodes' history bounds the size.
@@ -119,7 +119,9 @@ pub(in crate::redis) fn spans_shards(layout: &Layout, start: &[u8]) -> bool {
 
 async fn of_range(client: &Client, range: KeyRange, span: Span) -> Result<Changes, Error> {
     let end = span.last.index();
-    let mut events = client.watch(range).after(span.first.unwrap_or(span.last)).events();
+    let start = span.first.unwrap_or(span.last);
+    // A follower may catch up before it has applied `end`, and would then be silent for a second.
+    let mut events = internal::watch_at_leader(client, &range).after(start).events();
     let mut changes = Changes::new();
     let follow = future::poll_fn(|cx| {
         loop {
@@ -133,6 +135,12 @@ async fn of_range(client: &Client, range: KeyRange, span: Span) -> Result<Change
                     Event::Deleted { key, index, .. } | Event::Expired { key, index, .. },
                 ))) if index <= end => {
                     changes.insert(key, None);
+                }
+                // The nodes keep no history at all.
+                Poll::Ready(Some(Err(Error::Refused(Refusal::Unsupported(_))))) => {
+                    return Poll::Ready(Err(
+                        Refusal::HistoryLost { after: start.index(), oldest: end }.into()
+                    ));
                 }
                 Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(error)),
                 Poll::Ready(None) => return Poll::Ready(Err(Error::Closed)),

@@ -12,7 +12,8 @@ use event_listener::Event;
 use quorate_client::internal::within;
 use quorate_protocol::shard::{Slots, slot_of};
 
-use super::tickets::Digits;
+use super::User;
+use super::tickets::{Digits, Ticket, digits, patience};
 use crate::redis::resp::Bytes;
 
 /// The most claims that are tracked. Further claims are ignored.
@@ -72,6 +73,38 @@ impl Claims {
 
     fn has(&self, id: Digits) -> bool {
         self.all.borrow().iter().any(|claim| claim.id == id)
+    }
+}
+
+/// A claim for a write that is no job, and so has no lane. Dropping this ends it.
+pub(in crate::redis) struct Hold<'a> {
+    user: &'a User,
+    _ticket: Option<Ticket<'a>>,
+    /// The claim that only this proxy knows. It also works for a user who may not write tickets.
+    local: Digits,
+    since: Instant,
+}
+
+impl<'a> Hold<'a> {
+    /// Claims the slots of these keys, which are in one shard, and waits for earlier claims.
+    pub(in crate::redis) async fn begin(user: &'a User, keys: &[&[u8]]) -> Option<Self> {
+        let slots: Slots = keys.iter().filter_map(|key| slot_of(key)).collect();
+        user.tickets.follow(user);
+        let ticket = user.tickets.claim(user, keys.first()?, &slots).await;
+        let local = digits(fastrand::u64(..));
+        user.tickets.claims().note(local, Some(slots.to_string().as_bytes()), patience(user));
+        Some(Self { user, _ticket: ticket, local, since: Instant::now() })
+    }
+
+    /// Whether it is time for a new one. As with a lane's claim, the others have had half of the time by then.
+    pub(in crate::redis) fn is_spent(&self) -> bool {
+        self.since.elapsed() > 2 * patience(self.user)
+    }
+}
+
+impl Drop for Hold<'_> {
+    fn drop(&mut self) {
+        self.user.tickets.claims().note(self.local, None, Duration::ZERO);
     }
 }
 

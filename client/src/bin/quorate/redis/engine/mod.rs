@@ -67,6 +67,7 @@ use std::time::Instant;
 use quorate_client::{Error, ErrorKind, Receipt};
 use quorate_protocol::limits::BATCH_MUTATIONS_MAX;
 
+pub(super) use self::claims::Hold;
 pub(super) use self::layout::{Destination, Layout};
 use self::pools::Access;
 pub(super) use self::snapshot::revisions;

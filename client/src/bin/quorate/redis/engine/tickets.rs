@@ -61,7 +61,7 @@ fn slot_index(key: &[u8]) -> usize {
 
 pub(super) type Digits = [u8; DIGITS];
 
-fn digits(number: u64) -> Digits {
+pub(super) fn digits(number: u64) -> Digits {
     std::array::from_fn(|at| b"0123456789abcdef"[(number >> (60 - 4 * at)) as usize & 15])
 }
 
