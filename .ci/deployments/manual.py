@@ -13,7 +13,8 @@ from machines import PATIENCE_S, Machine, eventually, require
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 VERSION = re.findall(r'(?m)^version = "(.*)"', (REPOSITORY / "Cargo.toml").read_text())[0]
-RELEASED = "0.1.3"
+RELEASED = "0.1.7"
+NOT_LET_IN = "with a certificate of its CA"
 STEPS = "sudo ssh mv quorate quorate-server kubectl docker"
 STEPS_MAX = 200
 # Each script runs in a new shell, which lacks the variable that the manual's backup has set.
@@ -71,6 +72,12 @@ def never_empty_or_open(client: Machine, servers: list[str]) -> None:
     of_strangers = client.attempt(f"unset QUORATE_TOKEN; {ask}").stdout
     require("hello" not in of_strangers.splitlines(), "a cluster is open")
     require("is absent" not in of_strangers + client.attempt(ask).stdout, "a cluster is empty")
+
+
+def require_refusal(machine: Machine, script: str, words: str) -> None:
+    done = machine.attempt(script)
+    said = done.stdout + done.stderr
+    require(done.returncode != 0 and words in said, f"this was to fail with {words!r}:\n{script}\n{said}")
 
 
 def await_status(client: Machine, words: str) -> None:

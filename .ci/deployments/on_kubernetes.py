@@ -1,7 +1,18 @@
 """The manifests, on three machines: an upgrade of what the last release has deployed, and the life of a new cluster."""
 
 from machines import Machine, Network, eventually, require
-from manual import NEWEST_BACKUP, RELEASED, VERSION, await_status, fail_each_step, load, never_empty_or_open, steps
+from manual import (
+    NEWEST_BACKUP,
+    NOT_LET_IN,
+    RELEASED,
+    VERSION,
+    await_status,
+    fail_each_step,
+    load,
+    never_empty_or_open,
+    require_refusal,
+    steps,
+)
 
 PAGE = "kubernetes"
 DIRECTORY = "~/server/packaging/kubernetes"
@@ -30,23 +41,40 @@ class Namespace:
 
 def upgrade_on_one_machine(desk: Machine) -> None:
     desk.run("cp -r /share/old/server ~; kubectl cordon kube2 kube3")
-    desk.paste(f"cd {DIRECTORY}\n" + steps(PAGE, "Install", "certificates init", "certificates issue"))
+    certify = steps(PAGE, "Install", "certificates init", "certificates issue")
+    desk.paste(f"cd {DIRECTORY}; PATH=/share/old/bin:$PATH\n{certify}")
     space = Namespace(desk, "released")
-    desk.run("""kubectl apply -k .
-        kubectl wait statefulset quorate --for=jsonpath='{.status.availableReplicas}'=3 --timeout=10m
-        quorate users add root --admin >tls/root.token; quorate --token-file tls/root.token users remove anonymous
-        kubectl create secret generic quorate-admin --from-file=token=tls/root.token; cp -r /share/new/server ~""")
+    desk.run("./manage apply .; cp -r /share/new/server ~")
+    upgrade = steps(PAGE, "Upgrade").replace("../kubernetes-follow", ".")
     with load(desk):
-        require("would turn TLS off" in desk.attempt("./manage apply quorate.yaml").stderr, "TLS can be turned off")
-        # This was the upgrade in the manual of that release.
+        # The load has neither a token nor a certificate, so new nodes would not serve it.
+        require_refusal(desk, upgrade, NOT_LET_IN)
+        require_refusal(desk, upgrade, NOT_LET_IN)
+    images = desk.run("kubectl get pod quorate-{0,1} -o jsonpath='{..containers[0].image}'").split()
+    require(images == [f"quorate:{RELEASED}"] * 2, "the upgrade has gone on")
+    desk.run("./manage quorate users add anonymous --admin")
+    desk.paste(steps(PAGE, "Install", "add root", "create secret"))
+    desk.run("./manage quorate users remove anonymous")
+    with load(desk):
+        require_refusal(desk, "./manage apply quorate.yaml", "would turn TLS off")
         desk.run("kubectl apply -f quorate.yaml; kubectl delete pod quorate-2")
-        eventually("a node without TLS ends", lambda: "QUORATE_TLS" in desk.attempt("kubectl logs quorate-2").stdout)
-        desk.paste(steps(PAGE, "Upgrade").replace("../kubernetes-follow", "."))
+        eventually("a node without TLS ends", lambda: "trust-network" in desk.attempt("kubectl logs quorate-2").stdout)
+        desk.paste(upgrade)
     require(space.pods("spec.containers[0].image") == {f"quorate:{VERSION}"}, "an old node runs")
     require(space.pods("spec.nodeName") == {"kube1"}, "the nodes were to share a machine")
     log = desk.run("kubectl logs -l app.kubernetes.io/name=quorate --tail=-1")
     require(log.count("listens for clients") == 3 and "not encrypted" not in log, f"a node had no TLS:\n{log}")
-    desk.run("kubectl delete namespace released --wait=false; kubectl uncordon kube2 kube3; rm tls/root.token")
+    desk.run("kubectl delete namespace released --wait=false; kubectl uncordon kube2 kube3; rm -r tls")
+
+
+def trial_without_tls(desk: Machine) -> None:
+    Namespace(desk, "trial")
+    require_refusal(desk, "./manage apply quorate.yaml", "--trust-network")
+    desk.run("""sed 's/# - --trust-network/- --trust-network/' quorate.yaml >~/trial.yaml; ./manage apply ~/trial.yaml
+        QUORATE_TLS= quorate set greeting hello --timeout 60s""")
+    # No token could be sent, so a first user would lock everyone out.
+    require_refusal(desk, "./manage quorate users add root --admin --out ~/trial.token", "TLS")
+    desk.run("test ! -e ~/trial.token; ./manage quorate get greeting; kubectl delete namespace trial --wait=false")
 
 
 def rotate(desk: Machine, space: Namespace) -> None:
@@ -59,8 +87,11 @@ def rotate(desk: Machine, space: Namespace) -> None:
 
 def production(desk: Machine) -> None:
     space = Namespace(desk, "production")
-    desk.paste(steps(PAGE, "Install", "apply"))
-    desk.paste(steps(PAGE, "Install", "add root", "create secret", "add spare", "remove anonymous", "status"))
+    desk.paste(steps(PAGE, "Install", "certificates init", "certificates issue", "apply"))
+    desk.run("install -D -t ~/stranger tls/authority.pem")
+    require_refusal(desk, "quorate --tls ~/stranger users add stranger --admin", NOT_LET_IN)
+    require_refusal(desk, "./manage quorate users add root --admin >/dev/null", "/dev/null")
+    desk.paste(steps(PAGE, "Install", "add root", "create secret", "add spare", "status"))
     desk.run("quorate set greeting hello; seq -f '%g\t'$(printf %01000d 0) 20000 | ./manage quorate import")
     require(len(space.pods("spec.nodeName")) == 3, "nodes share a machine")
     with load(desk):
@@ -105,6 +136,7 @@ def run(network: Network) -> None:
     eventually("three machines", lambda: desk.works("kubectl wait node kube{1,2,3} --for condition=Ready"))
     try:
         upgrade_on_one_machine(desk)
+        trial_without_tls(desk)
         production(desk)
         restore_elsewhere_and_grow(desk)
     except AssertionError:

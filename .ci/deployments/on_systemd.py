@@ -1,9 +1,20 @@
-"""The life of a cluster of the package: install, upgrade, lose a disk, back up, undo, restore, take over, return."""
+"""The life of a cluster of the package: install, upgrade, secure, lose a disk, back up, restore, take over, return."""
 
 import re
 
 from machines import Machine, Network, eventually, require
-from manual import NEWEST_BACKUP, RELEASED, VERSION, await_status, fail_each_step, load, never_empty_or_open, steps
+from manual import (
+    NEWEST_BACKUP,
+    NOT_LET_IN,
+    RELEASED,
+    VERSION,
+    await_status,
+    fail_each_step,
+    load,
+    never_empty_or_open,
+    require_refusal,
+    steps,
+)
 
 RECOVERY = "backup"
 DISASTER = "standby"
@@ -41,8 +52,6 @@ class Site:
             node.paste(own(steps(*DEPLOY, "sudo install", "id = 1", "systemctl"), node))
         self.desk.paste(steps(*DEPLOY, "export", "greeting", "status"))
         self.desk.profile = "export QUORATE_TLS=~/ca QUORATE_SERVERS=10.0.0.1:7401,10.0.0.2:7401,10.0.0.3:7401"
-        self.desk.paste(steps("security", "Users"))
-        self.desk.profile += " QUORATE_TOKEN=$(cat ~/root.token)"
 
     def upgrade(self) -> None:
         for machine in self.nodes:
@@ -52,6 +61,16 @@ class Site:
             require(VERSION in node.run("sudo /proc/$(pidof quorate-server)/exe --version"), "an old node runs")
             log = node.run("sudo journalctl -u quorate@main")
             require("listens for clients" in log and "not encrypted" not in log, f"a node had no TLS:\n{log}")
+
+    def add_users(self) -> None:
+        self.desk.run("install -D -t stranger ca/authority.pem")
+        for command in "get greeting", "users add stranger --admin":
+            require_refusal(self.desk, f"quorate --tls stranger {command}", NOT_LET_IN)
+        self.desk.paste(steps("security", "Users"))
+        require_refusal(self.desk, "quorate get greeting", "token")
+        self.desk.profile += " QUORATE_TOKEN=$(cat ~/root.token)"
+        # From here on, a token must be enough: an operator with a CA of their own has no client certificate.
+        self.desk.run("rm ca/certificate.pem ca/key.pem")
 
     def lose_disk(self) -> None:
         self.nodes[2].run(f"sudo systemctl stop quorate@main; sudo rm -r {DATA}")
@@ -142,6 +161,8 @@ def run(network: Network) -> None:
     site.install()
     with load(site.desk):
         site.upgrade()
+    site.add_users()
+    with load(site.desk):
         site.lose_disk()
         site.back_up()
         site.undo()

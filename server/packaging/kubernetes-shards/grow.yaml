@@ -22,6 +22,7 @@ spec:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
+        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       containers:
@@ -53,5 +54,9 @@ spec:
           secret:
             secretName: quorate-tls
             optional: true
+            defaultMode: 0440
             items:
               - {key: authority.pem, path: authority.pem}
+              # A cluster without users serves only clients with a certificate, and a new shard has no users yet.
+              - {key: node-1-certificate.pem, path: certificate.pem}
+              - {key: node-1-key.pem, path: key.pem}

@@ -18,8 +18,8 @@ spec:
         - name: exchange
           image: quorate:0.1.8
           command: [/usr/bin/quorate, regions, replicate, --servers=quorate:7401]
-          # For TLS and users, remove the # from the lines below, and first run this for each region, with a directory
-          # that has its access token and authority.pem. Here, eu is this region.
+          # Unless the nodes have --trust-network, remove the # from the lines below. First run this for each region,
+          # with a directory that has its authority.pem and an administrator's token. Here, eu is this region.
           #   kubectl create secret generic region-eu --from-file=regions/eu
           # args: [--credentials=/regions, --tls=/regions/eu, --token-file=/regions/eu/token]
           # volumeMounts:

@@ -23,9 +23,8 @@ patches:
   - target: {kind: StatefulSet, name: quorate}
     patch: |
       # `quorate` reads this variable, too: kubectl exec quorate-0 -- quorate status
-      - {op: test, path: /spec/template/spec/containers/0/env/2/name, value: QUORATE_TLS}
-      - op: replace
-        path: /spec/template/spec/containers/0/env/2
+      - op: add
+        path: /spec/template/spec/containers/0/env/-
         value: {name: QUORATE_TLS, value: /etc/quorate/tls/$(POD)}
       - op: add
         path: /spec/template/spec/containers/0/volumeMounts/-
@@ -38,6 +37,7 @@ patches:
               secretName: quorate-tls
               defaultMode: 0440
               items:
+                - {key: authority.pem, path: authority.pem} # For `manage`, as a client without a certificate.
                 - {key: authority.pem, path: quorate-0/authority.pem}
                 - {key: node-1-certificate.pem, path: quorate-0/certificate.pem}
                 - {key: node-1-key.pem, path: quorate-0/key.pem}

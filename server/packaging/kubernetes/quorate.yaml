@@ -34,8 +34,7 @@ spec:
     - name: clients
       port: 7401
 ---
-# A program that reaches the port of the nodes without TLS can pass for a node, and read all data. So only the nodes
-# may. This has no effect unless the network plugin enforces policies.
+# Only the nodes may reach the port of the nodes. This has no effect unless the network plugin enforces policies.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -122,6 +121,8 @@ spec:
             - --http=0.0.0.0:7409
             - --data=/var/lib/quorate
             - --memory-mib=400
+            # kustomization.yaml adds TLS. Without it, the nodes start only with this, which lets every pod in:
+            # - --trust-network
           env:
             - name: POD
               valueFrom:
@@ -131,11 +132,6 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
-            # kustomization.yaml replaces this. If this file alone is applied to a cluster with TLS, the variable gets a
-            # value that a node refuses, so that it does not listen without TLS.
-            - name: QUORATE_TLS
-              valueFrom:
-                secretKeyRef: {name: quorate-tls, key: authority.pem, optional: true}
           ports:
             - name: clients
               containerPort: 7401
