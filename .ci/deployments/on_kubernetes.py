@@ -73,7 +73,7 @@ def trial_without_tls(desk: Machine) -> None:
     desk.run("""sed 's/# - --trust-network/- --trust-network/' quorate.yaml >~/trial.yaml; ./manage apply ~/trial.yaml
         QUORATE_TLS= quorate set greeting hello --timeout 60s""")
     # No token could be sent, so a first user would lock everyone out.
-    require_refusal(desk, "./manage quorate users add root --admin --out ~/trial.token", "TLS")
+    require_refusal(desk, "./manage quorate users add root --admin --out ~/trial.token", "not encrypted")
     desk.run("test ! -e ~/trial.token; ./manage quorate get greeting; kubectl delete namespace trial --wait=false")
 
 
@@ -85,13 +85,24 @@ def rotate(desk: Machine, space: Namespace) -> None:
     require(space.pods("metadata.uid") == before, "new certificates have replaced a pod")
 
 
+def add_users(desk: Machine) -> None:
+    """No stranger becomes the first user, no token is lost, and a stale Secret locks nobody out."""
+    desk.run("install -D -t ~/stranger tls/authority.pem")
+    require_refusal(desk, "quorate --tls ~/stranger users add stranger --admin", NOT_LET_IN)
+    require_refusal(desk, "./manage quorate users add early --admin >/dev/null", "/dev/null")
+    desk.run("""./manage quorate users add early --admin >~/early.token
+        kubectl create secret generic quorate-admin --from-file=token="$HOME/early.token"
+        ./manage quorate users remove early --open-cluster""")
+    desk.paste(steps(PAGE, "Install", "add root"))
+    require_refusal(desk, "./manage quorate status", "is not valid")
+    desk.run("kubectl delete secret quorate-admin")
+    desk.paste(steps(PAGE, "Install", "create secret", "add spare", "status"))
+
+
 def production(desk: Machine) -> None:
     space = Namespace(desk, "production")
     desk.paste(steps(PAGE, "Install", "certificates init", "certificates issue", "apply"))
-    desk.run("install -D -t ~/stranger tls/authority.pem")
-    require_refusal(desk, "quorate --tls ~/stranger users add stranger --admin", NOT_LET_IN)
-    require_refusal(desk, "./manage quorate users add root --admin >/dev/null", "/dev/null")
-    desk.paste(steps(PAGE, "Install", "add root", "create secret", "add spare", "status"))
+    add_users(desk)
     desk.run("quorate set greeting hello; seq -f '%g\t'$(printf %01000d 0) 20000 | ./manage quorate import")
     require(len(space.pods("spec.nodeName")) == 3, "nodes share a machine")
     with load(desk):
