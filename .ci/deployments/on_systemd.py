@@ -151,9 +151,10 @@ class Site:
         for node in self.nodes:
             for phrase in "main-old", "id = 1", "enable --now":
                 self.moves_data(node, own(steps(DISASTER, "Return", phrase), node))
-        for phrase in "add 1=", "quorum 2", "remove 4", "add 4=":
+        for phrase in "add 1=", "remove 4", "add 4=":
             self.moves_data(self.desk, steps(DISASTER, "Return", "export", phrase))
         await_status(self.desk, "all 4 nodes are up")
+        require(self.desk.run("quorate quorum") == "2", "the quorum of the takeover has stayed")
 
 
 def run(network: Network) -> None:
