@@ -14,6 +14,7 @@ from machines import PATIENCE_S, Machine, eventually, require
 REPOSITORY = Path(__file__).resolve().parents[2]
 VERSION = re.findall(r'(?m)^version = "(.*)"', (REPOSITORY / "Cargo.toml").read_text())[0]
 RELEASED = "0.1.7"
+ASKS_FOR_CERTIFICATES = "--clients-have-certificates"
 NOT_LET_IN = "with a certificate of its CA"
 STEPS = "sudo ssh mv quorate quorate-server kubectl docker"
 STEPS_MAX = 200

@@ -2,6 +2,7 @@
 
 from machines import Machine, Network, eventually, require
 from manual import (
+    ASKS_FOR_CERTIFICATES,
     NEWEST_BACKUP,
     NOT_LET_IN,
     RELEASED,
@@ -48,8 +49,9 @@ def upgrade_on_one_machine(desk: Machine) -> None:
     upgrade = steps(PAGE, "Upgrade").replace("../kubernetes-follow", ".")
     with load(desk):
         # The load has neither a token nor a certificate, so new nodes would not serve it.
-        require_refusal(desk, upgrade, NOT_LET_IN)
-        require_refusal(desk, upgrade, NOT_LET_IN)
+        for _ in range(2):
+            require_refusal(desk, upgrade, ASKS_FOR_CERTIFICATES)
+    desk.run("QUORATE_CLIENTS_HAVE_CERTIFICATES=true ./manage quorate wait --up 3")
     images = desk.run("kubectl get pod quorate-{0,1} -o jsonpath='{..containers[0].image}'").split()
     require(images == [f"quorate:{RELEASED}"] * 2, "the upgrade has gone on")
     desk.run("./manage quorate users add anonymous --admin")

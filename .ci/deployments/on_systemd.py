@@ -4,6 +4,7 @@ import re
 
 from machines import Machine, Network, eventually, require
 from manual import (
+    ASKS_FOR_CERTIFICATES,
     NEWEST_BACKUP,
     NOT_LET_IN,
     RELEASED,
@@ -56,7 +57,9 @@ class Site:
     def upgrade(self) -> None:
         for machine in self.nodes:
             machine.paste(steps("upgrading", "Restart and upgrade", "apt install"))
-        self.desk.paste(steps("upgrading", "Restart and upgrade", "--may-stop", "grep release"))
+        restart = steps("upgrading", "Restart and upgrade", "--may-stop", "grep release")
+        require_refusal(self.desk, restart, ASKS_FOR_CERTIFICATES)
+        self.desk.paste(f"export QUORATE_CLIENTS_HAVE_CERTIFICATES=true\n{restart}")
         for node in self.nodes:
             require(VERSION in node.run("sudo /proc/$(pidof quorate-server)/exe --version"), "an old node runs")
             log = node.run("sudo journalctl -u quorate@main")

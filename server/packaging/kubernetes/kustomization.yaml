@@ -37,7 +37,6 @@ patches:
               secretName: quorate-tls
               defaultMode: 0440
               items:
-                - {key: authority.pem, path: authority.pem} # For `manage`, as a client without a certificate.
                 - {key: authority.pem, path: quorate-0/authority.pem}
                 - {key: node-1-certificate.pem, path: quorate-0/certificate.pem}
                 - {key: node-1-key.pem, path: quorate-0/key.pem}
