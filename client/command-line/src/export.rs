@@ -4,10 +4,10 @@
 //! incomplete ones are marked, in a way that the import of every release refuses:
 //!
 //! - An export that fails ends with the line [`FAILED`].
-//! - An export that is killed, or loses its `ssh` connection, ends with the first byte of a line.
+//! - An export that is killed, loses its `ssh` connection or fills its disk ends with the first byte of a line.
 
-use std::fs::File;
-use std::io::{self, IsTerminal, Write};
+use std::fs::{File, Metadata};
+use std::io::{self, IsTerminal, Seek, SeekFrom, Write};
 use std::os::fd::AsFd;
 
 /// The last line of an export that has failed. It is neither JSON, nor has it a tab.
@@ -24,6 +24,11 @@ pub fn mark_as_failed() {
     }
 }
 
+/// Whether a line is [`FAILED`], perhaps after the first byte of a line that did not fit.
+pub fn is_failure_mark(line: &[u8]) -> bool {
+    line.strip_suffix(FAILED.as_bytes()).is_some_and(|before| before.len() <= 1)
+}
+
 /// Writes lines in pieces that end after the first byte of a line. Only [`finish`](Self::finish) ends at a line end.
 #[derive(Debug)]
 pub struct Output<W> {
@@ -31,10 +36,30 @@ pub struct Output<W> {
     unsent: Vec<u8>,
 }
 
-impl Output<File> {
+/// Standard output, which takes back a piece that fits only in part. A file could otherwise end within a value.
+#[derive(Debug)]
+pub struct Stdout(File);
+
+impl Write for Stdout {
+    fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
+        // A pipe has no length.
+        let length = self.0.metadata().ok().filter(Metadata::is_file).map(|file| file.len());
+        let written = self.0.write_all(piece);
+        if let (Err(_), Some(length)) = (&written, length) {
+            _ = self.0.set_len(length).and_then(|()| self.0.seek(SeekFrom::Start(length)));
+        }
+        written.map(|()| piece.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Output<Stdout> {
     /// Writes to standard output without Rust's buffer, which would end each piece at a line end.
     pub fn stdout() -> io::Result<Self> {
-        Ok(Self { out: io::stdout().as_fd().try_clone_to_owned()?.into(), unsent: Vec::new() })
+        Ok(Self { out: Stdout(io::stdout().as_fd().try_clone_to_owned()?.into()), unsent: Vec::new() })
     }
 }
 

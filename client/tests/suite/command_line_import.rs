@@ -230,6 +230,22 @@ fn the_output_of_an_export_that_has_failed_fails_its_import() {
 }
 
 #[test]
+fn the_file_of_an_export_that_had_no_room_fails_its_import() {
+    let server = store();
+    let lines: String = (0..200).map(|key| format!("{key:03}\t{key:0300}\n")).collect();
+    quorate_fed(&server, &["import"], lines).success();
+    for blocks in [1, 20] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let script = format!("trap '' XFSZ; ulimit -f {blocks}; exec \"$0\" --servers {server} export");
+        let mut export = Command::new("sh");
+        export.args(["-c", &script, env!("CARGO_BIN_EXE_quorate")]).stdout(file.reopen().unwrap());
+        assert_eq!(export.output().unwrap().status.code(), Some(1));
+        let (code, _, said) = import_file(&store(), &["import", "--skip-bad"], &std::fs::read(file).unwrap());
+        assert_eq!(code, Some(2), "{said}");
+    }
+}
+
+#[test]
 fn the_output_of_an_export_that_was_killed_fails_its_import_even_from_a_file() {
     let server = store();
     // These lines fit into no pipe, so the export cannot end before it is killed.

@@ -323,7 +323,7 @@ pub(super) enum Command {
     /// that one. Ctrl-C, SIGTERM or SIGHUP ends it once the lines already sent are written; a second signal
     /// ends it at once. The import prints how many lines were written, and with which line to continue.
     ///
-    /// It also fails if the export has failed or was killed, and if a pipe ends without a line end.
+    /// It also fails if the export has failed or was killed midway, and if a pipe ends without a line end.
     ///
     /// JSON has `written`, `skipped` and `token`, and `expired` if any of the skipped lines were.
     #[command(

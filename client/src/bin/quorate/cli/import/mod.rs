@@ -326,7 +326,7 @@ impl<'a> Import<'a> {
                 return Err(cut_input(number, None));
             }
             let Some(line) = line else { return Ok(()) };
-            if line.as_deref() == Ok(export::FAILED.as_bytes()) {
+            if line.as_deref().is_ok_and(export::is_failure_mark) {
                 return Err(failed_export(number));
             }
             let parsed = line.map_err(|reason| (number, reason)).and_then(|line| {
