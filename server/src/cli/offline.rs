@@ -44,7 +44,8 @@ pub(super) enum Tool {
     ///
     /// Starts one process for each node, listening only at 127.0.0.1, and says how to reach them once the
     /// cluster takes writes. If a node ends after that, the others go on. Ctrl-C stops all nodes. The
-    /// next start goes on with their data.
+    /// next start goes on with their data. The nodes run with --trust-network, so users do not keep out other
+    /// programs on this machine.
     #[command(after_long_help = local::AFTER_HELP)]
     Local(Local),
     /// Verify a data directory or a backup, offline

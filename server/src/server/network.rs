@@ -25,7 +25,7 @@ impl Protection {
 }
 
 /// The second line of the errors of an unprotected node.
-pub(super) const ADVICE: &str = "use --tls DIR without --tls-optional ('quorate-server certificates' makes the files), \
+pub(super) const ADVICE: &str = "demand TLS with --tls DIR ('quorate-server certificates' makes the files), \
                                  or add --trust-network if every program that reaches the node may do everything";
 
 #[cfg(test)]
