@@ -45,8 +45,11 @@ impl<'a> Operator<'a> {
         KEYS.into_iter().try_for_each(|key| client.set(key, "first").ttl(TTL).wait().map(drop))?;
         drop(client);
         shell.site.observe()?;
+        // The clusters are observed after each command, also before the token is known.
+        shell.succeed(line("users add", "anonymous --admin"))?;
         let printed = shell.succeed(line("users add", "root --admin"))?.printed;
         shell.site.token = printed.lines().find(|line| line.starts_with("root.")).context("no token")?.into();
+        shell.succeed(line("users remove", "anonymous"))?;
         shell.succeed(line("users add", "user-0 --write=k"))?;
         shell.succeed(line("shards add", &addresses[1]))?;
         shell.succeed(line("shards rebalance", ""))?;
