@@ -90,6 +90,7 @@ pub(crate) fn check(shards: [&TestCluster; 2], expected: &[(&str, &str)]) {
 #[ignore = "slow: waits for real timeouts"]
 fn one_restored_shard_serves_after_the_repair_with_the_users_of_the_other() {
     let [first, second] = two_shards();
+    add("", &servers(&first), &["anonymous", "--admin"]);
     let root = &add("", &servers(&first), &["root", "--admin"]);
     let app = &add(root, &servers(&first), &["app", "--read", ""]);
     let saved = backup(&first);
