@@ -106,7 +106,7 @@ Exit codes:
     Export(Export),
     /// Back up the data of a node, which may be running
     ///
-    /// Copies the newest checkpoint and the log after it into a new directory, or as a tar archive to standard
+    /// Copies the newest checkpoint and the log after it into a new directory, or as a tar file to standard
     /// output, without disturbing the node. Everything copied is verified. The manifest is written last:
     /// without it the backup is not finished, and restore refuses it.
     ///
@@ -201,7 +201,7 @@ Exit codes:
 
 #[derive(Args, Debug)]
 pub(super) struct Dump {
-    /// A node's data directory or settings file (*.toml), or a backup: a directory, a tar archive, or - for standard input.
+    /// A node's data directory or settings file (*.toml), or a backup: a directory, a tar file, or - for standard input.
     dir: PathBuf,
     /// The first entry to print.
     #[arg(long, value_name = "INDEX", default_value_t = 1)]

@@ -6,7 +6,7 @@ use quorate_command_line::wrap;
 
 use super::offline::Reached;
 use crate::checkpoint::Skipped;
-use crate::offline::point_in_time::{Coverage, Span};
+use crate::offline::archive::{Coverage, Span};
 use crate::offline::{
     CurrentMember, Doubt, Finding, Judgement, Manifest, MemberSummary, Restored, Severity, display_bytes,
     display_time, hex,

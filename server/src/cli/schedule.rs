@@ -25,7 +25,7 @@ use super::signals::stop_request;
 use super::{EXIT_FAILURE, notify};
 use crate::directory::{Identity, SharedLock};
 use crate::disk::{Cut, Disk};
-use crate::offline::point_in_time::PASS_INTERVAL;
+use crate::offline::archive::PASS_INTERVAL;
 use crate::offline::{self, Backup, Backups, Doubt, OfflineError, display_bytes, display_time};
 use following::Following;
 

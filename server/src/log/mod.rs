@@ -12,7 +12,7 @@
 //! - `survey`: reads the log after the checkpoint when a node starts. `covered`: verifies the earlier segments later.
 //! - `recovery`, `rewrite`: open the log when a node starts. They remove a torn batch, and rewrite entries that
 //!   may not be durable yet.
-//! - `inspect`, `copy`, `pack`, `follow`: read or copy the log of a running node from another process, without
+//! - `inspect`, `copy`, `pack`, `committed`: read or copy the log of a running node from another process, without
 //!   changing it.
 //! - [`Log`]: the writer. [`LogReader`]: reads from any thread.
 //! - `direct`: writes a batch with one system call, where the file system allows it.
@@ -146,12 +146,12 @@
 
 mod background;
 mod bad_sector;
+pub(crate) mod committed;
 pub(crate) mod copy;
 mod covered;
 mod direct;
 mod error;
 mod finish;
-pub(crate) mod follow;
 mod format;
 pub(crate) mod inspect;
 mod layout;

@@ -159,7 +159,7 @@ impl LogReader {
     }
 
     /// Tells the log a commit index, which it records once it is idle. Otherwise only the next append would show the
-    /// [readers of its files](super::follow) that the last entries are committed.
+    /// [readers of its files](super::committed) that the last entries are committed.
     ///
     /// No command may wait for the log, as it might still have entries that are about to be replaced.
     #[inline]

@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 use quorate_protocol::Index;
 
+use super::archive::{LATER, Later};
 use super::doubt::DOUBT;
 use super::manifest::{BackedUpCheckpoint, Manifest};
-use super::point_in_time::{LATER, Later};
 use super::{
     Doubt, OfflineError, check_and_judge, checkpoints_of, list_existing, log_of, promised,
     refuse_unless_empty, text, wrong_use,
@@ -47,8 +47,8 @@ pub fn backup(disk: &dyn Disk, from: &Path, to: &Path) -> Result<Backup, Offline
     Original::find(disk, from)?.copy_to(to)
 }
 
-/// Verifies the existing backup `from`, and writes it as a tar archive. Damage in its later entries is reported only
-/// after that, as the tar archive can still restore what comes before the damage.
+/// Verifies the existing backup `from`, and writes it as a tar file. Damage in its later entries is reported only
+/// after that, as the tar file can still restore what comes before the damage.
 pub(crate) fn pack(disk: &dyn Disk, from: &Path, out: &mut dyn Write) -> Result<Manifest, OfflineError> {
     if let Some(wrong) = check_and_judge(disk, from, 0)?.checked.first_wrong() {
         return Err(OfflineError::Damaged(format!(
@@ -77,7 +77,7 @@ pub(crate) fn pack(disk: &dyn Disk, from: &Path, out: &mut dyn Write) -> Result<
     stream.finish(&manifest)?;
     later.read(disk, 0..=Index::MAX, |item| item.map(drop)).map_err(|problem| {
         OfflineError::Damaged(format!(
-            "the tar archive is written, but has the same damage as {}",
+            "the tar file is written, but has the same damage as {}",
             OfflineError::from(problem)
         ))
     })?;
@@ -140,7 +140,7 @@ impl<'a> Original<'a> {
         self.copy(&mut Directory::create(self.disk, to)?)
     }
 
-    /// Writes the backup as a tar archive. This needs no disk space, and the memory of two segments.
+    /// Writes the backup as a tar file. This needs no disk space, and the memory of two segments.
     pub(crate) fn stream(&self, out: &mut dyn Write) -> Result<Backup, OfflineError> {
         self.copy(&mut Stream::begin(out, self.unix_seconds)?)
     }
@@ -152,7 +152,7 @@ impl<'a> Original<'a> {
             match self.copy_data(target) {
                 Err(error) if attempt < ATTEMPTS_MAX && may_pass(&error) => {
                     if !target.clear()? {
-                        let why = "the archive is incomplete, as the log has changed or is damaged";
+                        let why = "the tar file is incomplete, as the log has changed or is damaged";
                         return Err(OfflineError::Damaged(format!("{why}: try again ({error})")));
                     }
                 }
@@ -202,7 +202,7 @@ impl<'a> Original<'a> {
     }
 
     /// Opens the files for a backup that begins at `index`. Those that only its history needs are checked before any is
-    /// copied, as an archive cannot take a file back.
+    /// copied, as a tar file cannot take a file back.
     fn open_start(
         &self,
         index: Index,

@@ -13,10 +13,10 @@ use std::path::Path;
 use quorate_protocol::{Durability, Index, NodeId, Term};
 use serde::Serialize;
 
+use super::archive::{Coverage, LATER};
 use super::backups::EXTRA;
 use super::doubt::{DOUBT, Doubt};
 use super::manifest::Manifest;
-use super::point_in_time::{Coverage, LATER};
 use super::{OfflineError, list_existing, promised, relative, wrong_use};
 use crate::checkpoint::{self, CheckpointHeader, Owner};
 use crate::directory::{

@@ -11,7 +11,7 @@ use std::path::Path;
 use quorate_protocol::entry::Entry;
 use quorate_protocol::{Index, SessionId};
 
-use super::point_in_time::Later;
+use super::archive::Later;
 use super::{
     Manifest, OfflineError, checkpoints_of, describe, display_time, hex, list_existing, log_of, relative,
     wrong_use,

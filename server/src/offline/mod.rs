@@ -6,8 +6,8 @@
 //! - `Backups`: makes one backup after another in a directory, and removes old ones.
 //! - [`restore()`]: creates a data directory from a backup, for a node of a new cluster.
 //! - [`Survivor`]: makes a new cluster of one node from the only copy that is left of a cluster.
-//! - `Archive`: reads a backup in a tar archive. `Replayed`: the keys of a backup at one of its entries.
-//! - `point_in_time`: adds a node's later entries to its backups, and finds the state at an index or a time.
+//! - `TarFile`: reads a backup in a tar file. `Replayed`: the keys of a backup at one of its entries.
+//! - `archive`: adds a node's later entries to its backups, and finds the state at an index or a time.
 //! - `Doubt`: why intact files may still be no good copy of their cluster.
 //!
 //! # A backup
@@ -19,10 +19,10 @@
 //! TO/extra                       only in a scheduled backup that has ended a gap         backups.rs
 //! TO/checkpoint/<index>.ckpt     the newest checkpoint, unless the node had none yet
 //! TO/log/<first index>.log       the segments with entries after the checkpoint
-//! TO/later/                      only with `backup --follow`: the entries since then     point_in_time/later.rs
+//! TO/later/                      only with `backup --follow`: the entries since then     archive/later.rs
 //! ```
 //!
-//! The segments have the node's entries in few large batches. A tar archive of a backup has the same files.
+//! The segments have the node's entries in few large batches. A tar file of a backup has the same files.
 //!
 //! # Invariants
 //!
@@ -38,7 +38,7 @@
 //! There are no compressed or encrypted backups. A backup is made on the node's machine. The tools report
 //! damage, but do not repair it.
 
-mod archive;
+pub(crate) mod archive;
 mod backup;
 mod backups;
 mod check;
@@ -46,10 +46,10 @@ mod describe;
 mod doubt;
 mod dump;
 mod manifest;
-pub(crate) mod point_in_time;
 mod recover;
 mod replay;
 mod restore;
+mod tar_file;
 mod text;
 
 use std::error::Error as _;
@@ -67,7 +67,6 @@ use crate::directory::{
 use crate::disk::{Disk, is_full};
 use crate::log::{LogError, ReadError};
 
-pub(crate) use archive::Archive;
 pub use backup::{Backup, backup};
 pub(crate) use backup::{Original, pack};
 pub(crate) use backups::{Backups, existing_backup, scheduled_backups};
@@ -81,8 +80,9 @@ pub use dump::{DumpSettings, dump};
 pub use manifest::{BackedUpCheckpoint, Manifest};
 pub use recover::{Lacking, Survivor};
 pub(crate) use replay::{Replayed, last_before, refuse_unless_backup};
-pub(crate) use restore::{Changes, Contents, NewCluster};
+pub(crate) use restore::{Changes, Contents, NewCluster, was_restored_from};
 pub use restore::{Restored, restore, restore_without_users};
+pub(crate) use tar_file::TarFile;
 pub(crate) use text::now;
 pub use text::{bytes as display_bytes, hex, time as display_time};
 

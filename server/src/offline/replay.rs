@@ -9,8 +9,8 @@ use std::path::Path;
 use quorate_protocol::entry::{self, Entry};
 use quorate_protocol::{Index, limits};
 
+use super::archive::Later;
 use super::manifest::Manifest;
-use super::point_in_time::Later;
 use super::{OfflineError, list_existing, log_of, wrong_use};
 use crate::checkpoint;
 use crate::directory::{BACKUP, BACKUP_TEMPORARY, IDENTITY};

@@ -12,7 +12,7 @@
 //! clients may have received later results that the backup does not contain.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_protocol::shard::ShardId;
@@ -72,6 +72,16 @@ pub(crate) struct Changes {
     /// The first entry that is left out.
     pub(crate) before: Option<Index>,
     pub(crate) takeover: Option<Takeover>,
+    /// The data directory that the new one replaces.
+    pub(crate) replaced: Option<PathBuf>,
+    /// The other backups of the same schedule, which may be of later clusters.
+    pub(crate) other_backups: Vec<PathBuf>,
+}
+
+/// Whether the cluster of a data directory has formed from the state after the entry `last`.
+pub(crate) fn was_restored_from(disk: &dyn Disk, data: &Path, last: Index) -> bool {
+    let present = Identity::load(disk, data).map(Identity::into_formed);
+    matches!(present, Ok(Identity { formed: true, origin: Some(origin), .. }) if origin.index == last)
 }
 
 /// What a node keeps that takes over from its cluster.

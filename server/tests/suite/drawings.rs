@@ -19,7 +19,7 @@ const FORMATS: [(&str, &str); 14] = [
     ("server/src/directory/vote.rs", "server/src/directory/vote.rs"),
     ("server/src/log/format.rs", "server/src/log/mod.rs"),
     ("server/src/offline/manifest.rs", "server/src/offline/manifest.rs"),
-    ("server/src/offline/point_in_time/later.rs", "server/src/offline/point_in_time/later.rs"),
+    ("server/src/offline/archive/later.rs", "server/src/offline/archive/later.rs"),
 ];
 
 #[test]

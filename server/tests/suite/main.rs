@@ -4,7 +4,6 @@
 
 mod advertised;
 mod alone;
-mod archives;
 mod audit;
 mod backups;
 mod boot;
@@ -35,6 +34,7 @@ mod streams;
 mod support;
 mod surroundings;
 mod taken;
+mod tar_files;
 mod testing;
 mod tls;
 mod transcript;

@@ -382,7 +382,7 @@ fn wrong_use_is_told_before_anything_is_written() {
     ] {
         assert_refused(&run(arguments, path), code, &[": new.toml is a file, but a directory is needed"]);
     }
-    assert_refused(&run("check full/cat.jpg", path), 2, &["neither a directory nor a tar archive"]);
+    assert_refused(&run("check full/cat.jpg", path), 2, &["neither a directory nor a tar file"]);
     assert!(before == contents(path) && !path.join("new").exists());
     // Settings in the environment are for servers. Of the offline commands, only `restore` uses them.
     let mut with_environment = command(PROGRAM);

@@ -17,7 +17,7 @@ use crate::cli::report::{describe_manifest, describe_skipped};
 use crate::cli::{EXIT_FAILURE, PROGRAM, fail, schedule};
 use crate::directory::failed;
 use crate::disk::Disk;
-use crate::offline::point_in_time::has_later_entries;
+use crate::offline::archive::has_later_entries;
 use crate::offline::{self, Backup, Doubt, Manifest, OfflineError, Original};
 
 const BUFFER_BYTES: usize = 1 << 20;
@@ -27,7 +27,7 @@ pub(in crate::cli) struct BackUp {
     /// The node's data directory or settings file. If TO is -, also a backup, or the directory of --every for its
     /// newest good one.
     dir: PathBuf,
-    /// The directory for the backup; must be empty or absent. - writes a tar archive to standard output. With
+    /// The directory for the backup; must be empty or absent. - writes a tar file to standard output. With
     /// --every, the directory for all backups.
     to: PathBuf,
     /// Make a backup whenever the newest one is this old, for example 30m, 6h or 1d.
@@ -77,7 +77,7 @@ pub(super) fn run(backup: &BackUp, disk: &Arc<dyn Disk>) -> Result<ExitCode, Off
         (None, false) => {
             let manifest = make(&**disk, from, backup.history, |original| original.copy_to(to))?;
             if to.extension().is_some_and(|extension| extension == "tar") {
-                message::say(PROGRAM, "this backup is a directory: for a tar archive, write '- > FILE'");
+                message::say(PROGRAM, "this backup is a directory: for a tar file, write '- > FILE'");
             }
             report(&format!("backup {}\n{}", to.display(), describe_manifest(&manifest)), ExitCode::SUCCESS)
         }
@@ -89,7 +89,7 @@ fn stream(disk: &dyn Disk, from: &Path, with_history: bool) -> Result<(), Offlin
     let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     if file.is_terminal() {
         let why =
-            "a terminal would damage the archive: add '> FILE', and leave out -t of ssh, docker or kubectl";
+            "a terminal would damage the tar file: add '> FILE', and leave out -t of ssh, docker or kubectl";
         return Err(OfflineError::WrongUse(why.into()));
     }
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, &file);

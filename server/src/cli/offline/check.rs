@@ -14,12 +14,12 @@ use super::{print_and, report};
 use crate::cli::EXIT_FAILURE;
 use crate::cli::report::describe_check;
 use crate::disk::Disk;
-use crate::offline::point_in_time::{Later, has_later_entries};
+use crate::offline::archive::{Later, has_later_entries};
 use crate::offline::{self, Finding, Judgement, Manifest, OfflineError, Severity, display_time};
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct Check {
-    /// A node's data directory or settings file (*.toml), or a backup: a directory, a tar archive, or - for standard input.
+    /// A node's data directory or settings file (*.toml), or a backup: a directory, a tar file, or - for standard input.
     dir: PathBuf,
     /// The output format.
     #[arg(long, value_enum, default_value = "text")]

@@ -20,12 +20,12 @@ use super::reached::Reached;
 use super::warn_of;
 use crate::cli::PROGRAM;
 use crate::disk::Disk;
-use crate::offline::point_in_time::Before;
+use crate::offline::archive::Before;
 use crate::offline::{Doubt, OfflineError, Replayed};
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct Export {
-    /// The backup: a directory, a tar archive, or - for standard input. Or the directory of scheduled backups.
+    /// The backup: a directory, a tar file, or - for standard input. Or the directory of scheduled backups.
     backup: PathBuf,
     /// Print only the keys that begin with this.
     #[arg(default_value = "", hide_default_value = true)]

@@ -16,13 +16,13 @@ use crate::cli::PROGRAM;
 use crate::cli::configuration::Configuration;
 use crate::directory::{IDENTITY, Replacement, failed};
 use crate::disk::{Disk, DiskFile};
-use crate::offline::point_in_time::{Before, choose_backup};
-use crate::offline::{Archive, OfflineError, existing_backup, scheduled_backups};
+use crate::offline::archive::{Before, choose_backup};
+use crate::offline::{OfflineError, TarFile, existing_backup, scheduled_backups};
 
 /// Stands for standard input or output.
 pub(super) const STANDARD: &str = "-";
 
-/// A directory or an archive.
+/// A directory or a tar file.
 pub(super) struct Input {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) path: PathBuf,
@@ -62,7 +62,7 @@ impl Input {
         let mut file = file.map_err(failed("open", path))?;
         if file.is_terminal() {
             return Err(OfflineError::WrongUse(
-                "a terminal carries no archive: add '< FILE', or use a pipe".into(),
+                "a terminal carries no tar_file: add '< FILE', or use a pipe".into(),
             ));
         }
         if !file.metadata().is_ok_and(|metadata| metadata.is_file()) {
@@ -72,7 +72,7 @@ impl Input {
             file = copied.map_err(advised).map_err(failed("buffer the pipe in", scratch))?;
         }
         refuse_compressed(&file, path)?;
-        Ok(Self { disk: Arc::new(Archive::read(file, path)?), path: path.into() })
+        Ok(Self { disk: Arc::new(TarFile::read(file, path)?), path: path.into() })
     }
 
     /// The directory of a schedule stands for its newest good backup.
@@ -96,11 +96,11 @@ pub(super) fn usual_scratch() -> PathBuf {
     env::var_os("TMPDIR").filter(|directory| !directory.is_empty()).unwrap_or("/var/tmp".into()).into()
 }
 
-/// Copies a pipe to a temporary file. Of anything but an archive, only the first block is read, which explains the error.
+/// Copies a pipe to a temporary file. Of anything but a tar file, only the first block is read, which explains the error.
 fn buffer(mut pipe: File, scratch: &Path) -> io::Result<File> {
     let mut copy = tempfile::tempfile_in(scratch)?;
-    io::copy(&mut (&mut pipe).take(Archive::BLOCK_BYTES), &mut copy)?;
-    if Archive::has_magic(&copy) {
+    io::copy(&mut (&mut pipe).take(TarFile::BLOCK_BYTES), &mut copy)?;
+    if TarFile::has_magic(&copy) {
         io::copy(&mut pipe, &mut copy)?;
     }
     Ok(copy)

@@ -3,7 +3,7 @@
 use quorate_protocol::{Index, NodeId};
 
 use super::input::Input;
-use crate::offline::point_in_time::{Before, Later, StateTime};
+use crate::offline::archive::{Before, Later, StateTime};
 use crate::offline::{Manifest, OfflineError, display_time, last_before};
 
 /// The state after an entry of a backup.

@@ -18,13 +18,13 @@ use crate::cli::{EXIT_FAILURE, PROGRAM, odd_name, refuse};
 use crate::directory::{self, Identity, Replacement};
 use crate::disk::Disk;
 use crate::node::data_bytes_max;
-use crate::offline::point_in_time::Before;
+use crate::offline::archive::Before;
 use crate::offline::{self, Changes, Checked, Contents, Judgement, NewCluster, OfflineError};
 use crate::settings::{Plan, Settings, WrongSetting};
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct Restore {
-    /// The backup: a directory, a tar archive, or - for standard input. Or the directory of scheduled backups.
+    /// The backup: a directory, a tar file, or - for standard input. Or the directory of scheduled backups.
     backup: PathBuf,
     /// Restore the data as it was before this log entry. With backups by --follow, also before a time: '2027-01-02
     /// 15:04 UTC', 'yesterday 16:04 +01:00' or '2h ago'. All nodes must reach the same entry.
@@ -96,10 +96,12 @@ pub(super) fn run(
         None => error,
     };
     let input = Input::open_as_given(disk, &backup, nearest_directory(&server.data)).map_err(advised)?;
+    let other_backups = offline::scheduled_backups(&*input.disk, &input.path)?;
     let (input, before) = input.choose(wanted)?;
     offline::refuse_unless_empty(&**disk, &input.path, &to)?;
     let judged = judge(&input, before).ok();
-    let changes = Changes { without_users, before, ..Changes::default() };
+    let replaced = in_place.then(|| server.data.clone());
+    let changes = Changes { without_users, before, replaced, other_backups, takeover: None };
     let cluster = NewCluster::read(&*input.disk, &input.path, changes)?;
     let reached = Reached::find(&input, Some(cluster.last() + 1), wanted)?;
     if let Some(Judgement { checked, doubt, .. }) = judged {
@@ -206,10 +208,7 @@ fn warn_of_differences(backup: &Checked, last: Index, plan: &Plan) -> bool {
         warnings = Planned::of(plan).differences_from_backup(members);
         lost_learners(members).for_each(|note| message::say(PROGRAM, note));
     }
-    let present = Identity::load(&*server.disk, &server.data).map(Identity::into_formed);
-    if let Ok(Identity { formed: true, origin: Some(origin), .. }) = present
-        && last == origin.index
-    {
+    if offline::was_restored_from(&*server.disk, &server.data, last) {
         warnings.push(
             "this backup was restored here before, and another restore undoes all writes since then".into(),
         );

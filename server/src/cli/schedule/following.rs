@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tracing::{error, info, warn};
 
 use crate::disk::Cut;
-use crate::offline::point_in_time::{Archiver, Clock, Pass, PassError};
+use crate::offline::archive::{Archiver, Clock, Pass, PassError};
 use crate::offline::{Backup, Backups, OfflineError};
 
 /// After an extra backup, the next one waits this many times as long as that has taken. If the node writes faster than
@@ -19,6 +19,10 @@ struct SystemClock;
 impl Clock for SystemClock {
     fn now(&self) -> Duration {
         SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    }
+
+    fn uptime(&self) -> Duration {
+        quorate_command_line::platform::uptime()
     }
 
     fn sleep(&self, time: Duration) {

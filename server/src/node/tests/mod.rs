@@ -4,6 +4,8 @@
 
 mod admission;
 #[cfg(any(feature = "tools", not(feature = "replica-only")))]
+mod archive;
+#[cfg(any(feature = "tools", not(feature = "replica-only")))]
 mod backups;
 mod bounds;
 mod clients;
@@ -25,8 +27,6 @@ mod network;
 mod overload;
 mod passing_on;
 mod permissions;
-#[cfg(any(feature = "tools", not(feature = "replica-only")))]
-mod point_in_time;
 mod pressure;
 mod ranks;
 mod regions;

@@ -1,4 +1,4 @@
-//! Where the files of a backup go: to a directory, or into a tar archive.
+//! Where the files of a backup go: to a directory, or into a tar file.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -86,16 +86,16 @@ impl Target for Directory<'_> {
     }
 }
 
-/// A tar archive that unpacks to the files of a backup. The manifest comes last, so a part of it is no backup.
+/// A tar file that unpacks to the files of a backup. The manifest comes last, so a part of it is no backup.
 pub(in crate::offline) struct Stream<'a> {
-    archive: Builder<&'a mut dyn Write>,
+    tar: Builder<&'a mut dyn Write>,
     unix_seconds: u64,
     has_data: bool,
 }
 
 impl<'a> Stream<'a> {
     pub(in crate::offline) fn begin(out: &'a mut dyn Write, unix_seconds: u64) -> Result<Self, OfflineError> {
-        let mut stream = Self { archive: Builder::new(out), unix_seconds, has_data: false };
+        let mut stream = Self { tar: Builder::new(out), unix_seconds, has_data: false };
         [CHECKPOINT, LOG].into_iter().try_for_each(|part| stream.put_directory(part))?;
         Ok(stream)
     }
@@ -119,7 +119,7 @@ impl<'a> Stream<'a> {
         header.set_gid(0);
         header.set_mtime(self.unix_seconds);
         header.set_size(length);
-        self.archive.append_data(&mut header, name, content).map_err(incomplete)
+        self.tar.append_data(&mut header, name, content).map_err(incomplete)
     }
 }
 
@@ -136,11 +136,11 @@ impl Target for Stream<'_> {
     fn finish(&mut self, manifest: &Manifest) -> Result<(), OfflineError> {
         let bytes = manifest.encode();
         self.put(BACKUP.as_ref(), bytes.len() as u64, &mut &bytes[..])?;
-        self.archive.finish().and_then(|()| self.archive.get_mut().flush()).map_err(incomplete)
+        self.tar.finish().and_then(|()| self.tar.get_mut().flush()).map_err(incomplete)
     }
 }
 
-/// The error for an archive that could not be written completely. Here, even a closed pipe is a failure.
+/// The error for a tar file that could not be written completely. Here, even a closed pipe is a failure.
 fn incomplete(error: io::Error) -> OfflineError {
-    OfflineError::Damaged(format!("the archive is incomplete: {error}"))
+    OfflineError::Damaged(format!("the tar file is incomplete: {error}"))
 }

@@ -6,7 +6,7 @@ use quorate_protocol::Index;
 
 use super::{Check, Severity};
 use crate::offline::Manifest;
-use crate::offline::point_in_time::{Coverage, LATER, Later, Problem, Span, is_later_file};
+use crate::offline::archive::{Coverage, LATER, Later, Problem, Span, is_later_file};
 use crate::replica::Membership;
 
 impl Check<'_> {

@@ -9,8 +9,8 @@ use super::later::{EntryFile, FILE_BYTES, Later};
 use crate::directory::{SharedLock, create_durably};
 use crate::disk::Disk;
 use crate::log::LogError;
+use crate::log::committed::CommittedReader;
 use crate::log::copy::may_have_changed;
-use crate::log::follow::CommittedReader;
 use crate::log::inspect::open_read_only;
 use crate::offline::{Manifest, OfflineError, Original, log_of};
 
@@ -29,6 +29,9 @@ const INTERRUPTION_SECONDS_MIN: u64 = 120;
 pub(crate) trait Clock {
     /// The time since 1970.
     fn now(&self) -> Duration;
+
+    /// A time that runs at the same rate, but that nobody can set.
+    fn uptime(&self) -> Duration;
 
     fn sleep(&self, time: Duration);
 }

@@ -1,4 +1,4 @@
-//! Backups as tar archives, restores in place, and exports from backups, as a shell runs them.
+//! Backups as tar files, restores in place, and exports from backups, as a shell runs them.
 
 use std::path::Path;
 
@@ -42,7 +42,7 @@ fn served(directory: &Path, data: &str) -> Vec<u8> {
 }
 
 #[test]
-fn an_archive_is_the_same_backup_as_a_file_through_a_pipe_unpacked_and_packed_again() {
+fn a_tar_file_is_the_same_backup_as_a_file_through_a_pipe_unpacked_and_packed_again() {
     let (directory, _server) = backed_up();
     let path = directory.path();
     shell(path, 0, "mkdir backup && tar -C backup -xf backup.tar");
@@ -59,7 +59,7 @@ fn an_archive_is_the_same_backup_as_a_file_through_a_pipe_unpacked_and_packed_ag
 }
 
 #[test]
-fn an_archive_that_is_cut_anywhere_is_refused_and_leaves_the_data_as_it_was() {
+fn a_tar_file_that_is_cut_anywhere_is_refused_and_leaves_the_data_as_it_was() {
     let (directory, server) = backed_up();
     drop(server);
     let path = directory.path();
@@ -86,10 +86,10 @@ fn a_restore_in_place_needs_its_flag_and_a_stopped_node_and_keeps_the_old_data()
 }
 
 #[test]
-fn a_pipe_that_is_no_archive_is_refused_after_its_first_block() {
+fn a_pipe_that_is_no_tar_file_is_refused_after_its_first_block() {
     let directory = tempfile::tempdir().unwrap();
     let said = shell(directory.path(), 0, "head -c 1000512 /dev/zero | { tool check -; wc -c; }");
-    assert!(said.contains("nor a tar archive") && said.ends_with("\n1000000\n"), "{said}");
+    assert!(said.contains("nor a tar file") && said.ends_with("\n1000000\n"), "{said}");
 }
 
 #[test]
@@ -340,7 +340,7 @@ fn a_tool_in_place_needs_only_the_room_of_the_new_node_and_changes_nothing_witho
 }
 
 #[test]
-fn a_compressed_archive_is_named_with_the_command_that_reads_it() {
+fn a_compressed_tar_file_is_named_with_the_command_that_reads_it() {
     let (directory, _server) = backed_up();
     let path = directory.path();
     shell(path, 0, r"gzip <backup.tar >a.gz && printf '\x28\xb5\x2f\xfd' >a.zst");
@@ -352,7 +352,7 @@ fn a_compressed_archive_is_named_with_the_command_that_reads_it() {
 }
 
 #[test]
-fn an_archive_that_only_needs_unpacking_is_not_called_damaged() {
+fn a_tar_file_that_only_needs_unpacking_is_not_called_damaged() {
     let (directory, server) = backed_up();
     drop(server);
     let path = directory.path();

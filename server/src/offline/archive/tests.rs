@@ -30,6 +30,10 @@ impl Clock for Cell<u64> {
         Duration::from_secs(self.get())
     }
 
+    fn uptime(&self) -> Duration {
+        self.now()
+    }
+
     fn sleep(&self, _: Duration) {}
 }
 

@@ -1,4 +1,4 @@
-//! Reads a backup in a tar archive as if it were a directory. Nothing is unpacked, so no name in it can do harm.
+//! Reads a backup in a tar file as if it were a directory. Nothing is unpacked, so no name in it can do harm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use super::OfflineError;
-use super::point_in_time::is_later_file;
+use super::archive::is_later_file;
 use crate::directory::{BACKUP, CHECKPOINT, IDENTITY, LOG, is_own_file};
 use crate::disk::{Disk, DiskFile};
 
@@ -16,31 +16,31 @@ const FILES_MAX: usize = 1 << 18;
 
 /// A disk that can only be read, and has the files of one backup.
 #[derive(Debug)]
-pub(crate) struct Archive(BTreeMap<PathBuf, Member>);
+pub(crate) struct TarFile(BTreeMap<PathBuf, Member>);
 
-/// A file or directory in an archive.
+/// A file or directory in a tar file.
 #[derive(Clone, Debug)]
 struct Member {
-    archive: Arc<File>,
+    tar_file: Arc<File>,
     offset: u64,
     length: u64,
 }
 
-impl Archive {
+impl TarFile {
     pub(crate) const BLOCK_BYTES: u64 = 512;
 
-    /// Whether the first block of a file is the header of a tar archive.
+    /// Whether the first block of a file is the header of a tar file.
     pub(crate) fn has_magic(file: &File) -> bool {
         let mut magic = [0; 5];
         file.read_exact_at(&mut magic, 257).is_ok() && magic == *b"ustar"
     }
 
-    /// Lists an archive, and refuses one that is cut. Its backup appears as the directory `name`.
+    /// Lists a tar file, and refuses one that is cut. Its backup appears as the directory `name`.
     pub(crate) fn read(file: File, name: &Path) -> Result<Self, OfflineError> {
         let refused = |why: &str| OfflineError::Damaged(format!("{} {why}", name.display()));
         if !Self::has_magic(&file) {
             return Err(OfflineError::WrongUse(format!(
-                "{} is neither a directory nor a tar archive: it is empty, cut, compressed or something else",
+                "{} is neither a directory nor a tar tar_file: it is empty, cut, compressed or something else",
                 name.display()
             )));
         }
@@ -83,11 +83,11 @@ fn list(file: &Arc<File>) -> io::Result<Vec<(PathBuf, Member)>> {
             return unsupported("hard links, or a file twice");
         }
         let (offset, length) = (entry.raw_file_position(), entry.size());
-        end = offset.saturating_add(length.next_multiple_of(Archive::BLOCK_BYTES));
-        members.push((path, Member { archive: file.clone(), offset, length }));
+        end = offset.saturating_add(length.next_multiple_of(TarFile::BLOCK_BYTES));
+        members.push((path, Member { tar_file: file.clone(), offset, length }));
     }
-    // Two blocks of zeros end an archive.
-    match file.length()? >= end.saturating_add(2 * Archive::BLOCK_BYTES) {
+    // Two blocks of zeros end a tar file.
+    match file.length()? >= end.saturating_add(2 * TarFile::BLOCK_BYTES) {
         true => Ok(members),
         false => Err(io::Error::other("its end is missing")),
     }
@@ -108,7 +108,7 @@ fn read_only<T>() -> io::Result<T> {
     Err(io::ErrorKind::ReadOnlyFilesystem.into())
 }
 
-impl Disk for Archive {
+impl Disk for TarFile {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         Ok(Arc::new(self.0.get(path).ok_or(io::ErrorKind::NotFound)?.clone()))
     }
@@ -146,7 +146,7 @@ impl Disk for Archive {
 impl DiskFile for Member {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let bytes = self.length.saturating_sub(offset).min(buffer.len() as u64) as usize;
-        self.archive.read_at(&mut buffer[..bytes], self.offset + offset)
+        self.tar_file.read_at(&mut buffer[..bytes], self.offset + offset)
     }
 
     fn length(&self) -> io::Result<u64> {

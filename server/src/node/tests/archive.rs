@@ -9,7 +9,7 @@ use super::disks::take_checkpoint;
 use super::*;
 use crate::disk::simulated::Mounted;
 use crate::disk::{Call, Cut, Hook, RealDisk};
-use crate::offline::point_in_time::{Archiver, Before, Clock, Coverage, Later, PassError, choose_backup};
+use crate::offline::archive::{Archiver, Before, Clock, Coverage, Later, PassError, choose_backup};
 use crate::offline::{Backups, Manifest, OfflineError, Replayed, check_and_judge, scheduled_backups};
 
 /// 2026-12-24 03:15:00 UTC.
@@ -168,6 +168,10 @@ impl Clock for RefCell<Scenario> {
             scenario.write();
         }
         scenario.time
+    }
+
+    fn uptime(&self) -> Duration {
+        self.now()
     }
 
     fn sleep(&self, time: Duration) {
