@@ -28,11 +28,12 @@ use super::report::{describe_doubt, fit};
 use super::{Command, EXIT_FAILURE, EXIT_WRONG_SETTING, PROGRAM, fail};
 use crate::directory::{DirectoryError, SharedLock};
 use crate::disk::Disk;
+use crate::offline::archive::refuse_ambiguous_index;
 use crate::offline::{self, Doubt, DumpSettings, OfflineError};
 use backup::BackUp;
 use check::Check;
 use export::Export;
-use input::Input;
+use input::{Input, usual_scratch};
 pub(super) use reached::Reached;
 use recover::Recover;
 use restore::Restore;
@@ -203,9 +204,9 @@ Exit codes:
 pub(super) struct Dump {
     /// A node's data directory or settings file (*.toml), or a backup: a directory, a tar file, or - for standard input.
     dir: PathBuf,
-    /// The first entry to print.
-    #[arg(long, value_name = "INDEX", default_value_t = 1)]
-    from: Index,
+    /// The first entry to print [default: the first there is].
+    #[arg(long, value_name = "INDEX")]
+    from: Option<Index>,
     /// The last entry to print [default: the last there is].
     #[arg(long, value_name = "INDEX")]
     to: Option<Index>,
@@ -306,11 +307,16 @@ fn warn_of(doubt: Option<Doubt>) {
 }
 
 fn run_dump(dump: &Dump, disk: &Arc<dyn Disk>) -> Result<ExitCode, OfflineError> {
+    let from = dump.from.unwrap_or(1);
     let to = dump.to.unwrap_or(Index::MAX);
-    if dump.from > to {
-        return Err(OfflineError::WrongUse(format!("--from {} is after --to {to}", dump.from)));
+    if from > to {
+        return Err(OfflineError::WrongUse(format!("--from {from} is after --to {to}")));
     }
-    let Input { disk, path } = Input::open(disk, &dump.dir)?;
+    let given = Input::open_as_given(disk, &dump.dir, &usual_scratch())?;
+    for index in [dump.from, dump.to, dump.checkpoint.flatten()].into_iter().flatten() {
+        refuse_ambiguous_index(&*given.disk, &given.path, index)?;
+    }
+    let Input { disk, path } = given.newest()?;
     if let Err(DirectoryError::InUse { holder, .. }) = SharedLock::take(&*disk, &path) {
         message::say(
             PROGRAM,
@@ -318,7 +324,7 @@ fn run_dump(dump: &Dump, disk: &Arc<dyn Disk>) -> Result<ExitCode, OfflineError>
         );
     }
     let settings = DumpSettings {
-        entries: dump.from..=to,
+        entries: from..=to,
         batches: dump.batches,
         full: dump.full,
         checkpoint: dump.checkpoint,

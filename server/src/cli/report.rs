@@ -6,10 +6,10 @@ use quorate_command_line::wrap;
 
 use super::offline::Reached;
 use crate::checkpoint::Skipped;
-use crate::offline::archive::{Coverage, Span};
+use crate::offline::archive::{Coverage, Position, Span};
 use crate::offline::{
-    CurrentMember, Doubt, Finding, Judgement, Manifest, MemberSummary, Restored, Severity, display_bytes,
-    display_time, hex,
+    Checked, CurrentMember, Doubt, Finding, Judgement, Manifest, MemberSummary, Restored, Severity,
+    display_bytes, display_time, hex,
 };
 
 /// Width that every terminal is assumed to have.
@@ -120,6 +120,9 @@ pub(super) fn describe_check(Judgement { checked, doubt, archive }: &Judgement) 
         line(&mut text, "log", format_args!("{entries}; {}, {bytes}", segments_of(segments as u64)));
         line(&mut text, "committed", format_args!("at least to entry {}", log.committed));
     }
+    if let Some(Position { term, index }) = last_entry(checked, archive.as_ref()) {
+        line(&mut text, "last entry", format_args!("{index} of term {term}"));
+    }
     if let Some(archive) = archive {
         describe_coverage(&mut text, archive);
     }
@@ -139,12 +142,28 @@ pub(super) fn describe_check(Judgement { checked, doubt, archive }: &Judgement) 
     text
 }
 
-fn describe_coverage(text: &mut String, Coverage { spans, complete_unix_seconds }: &Coverage) {
+/// The newest entry in any of the files. Operators compare copies by it.
+fn last_entry(checked: &Checked, archive: Option<&Coverage>) -> Option<Position> {
+    let in_checkpoints = checked.checkpoints.iter().filter_map(|checkpoint| {
+        Some(Position { term: checkpoint.whole.as_ref()?.term, index: checkpoint.index })
+    });
+    let log = checked.log.iter().filter(|log| log.first <= log.last);
+    let in_log = log.map(|log| Position { term: log.last_term, index: log.last });
+    in_checkpoints.chain(in_log).chain(archive.and_then(|archive| archive.last_entry)).max()
+}
+
+fn describe_coverage(text: &mut String, Coverage { spans, complete_unix_seconds, .. }: &Coverage) {
     let mut previous_end = None;
-    for Span { from_unix_seconds, to_unix_seconds, first, last } in spans {
-        let [from, to] = [from_unix_seconds, to_unix_seconds].map(|time| display_time(*time));
-        if let Some(end) = previous_end.replace(to.clone()) {
-            line(text, "gap", format_args!("no time between {end} and {from}"));
+    for &Span { from_unix_seconds, to_unix_seconds, first, last } in spans {
+        let [from, to] = [from_unix_seconds, to_unix_seconds].map(display_time);
+        match previous_end.replace(to_unix_seconds) {
+            Some(end) if end < from_unix_seconds => {
+                line(text, "gap", format_args!("no time between {} and {from}", display_time(end)))
+            }
+            Some(_) => {
+                line(text, "clock", "was set back, so a time that two of these lines share needs an index")
+            }
+            None => {}
         }
         line(text, "restores", format_args!("any time from {from} to {to}, entries {first} to {last}"));
     }

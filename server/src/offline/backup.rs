@@ -61,10 +61,11 @@ pub(crate) fn pack(disk: &dyn Disk, from: &Path, out: &mut dyn Write) -> Result<
     let manifest = Manifest::load(disk, from)?;
     let mut stream = Stream::begin(out, manifest.unix_seconds)?;
     put_doubt(&mut stream, Doubt::load(disk, from))?;
-    for part in [CHECKPOINT, LOG] {
-        for name in list_existing(disk, &from.join(part))?.iter().filter(|name| is_own_file(part, name)) {
-            copy_file(disk, from, &Path::new(part).join(name), &mut stream)?;
-        }
+    if let Some(made) = manifest.checkpoint {
+        copy_file(disk, from, &checkpoint::path(CHECKPOINT.as_ref(), made.index), &mut stream)?;
+    }
+    for name in list_existing(disk, &log_of(from))?.iter().filter(|name| is_own_file(LOG, name)) {
+        copy_file(disk, from, &Path::new(LOG).join(name), &mut stream)?;
     }
     let Some(later) = Later::list(disk, from, &manifest)? else {
         return stream.finish(&manifest).map(|()| manifest);

@@ -332,7 +332,7 @@ pub(crate) fn existing_backup(disk: &dyn Disk, path: &Path) -> Result<Option<Pat
 }
 
 /// The time in the name of a backup; `None` for all other names.
-fn time_of(name: &str) -> Option<u64> {
+pub(super) fn time_of(name: &str) -> Option<u64> {
     named_time(name.strip_suffix(DOUBTFUL_SUFFIX).unwrap_or(name))
 }
 

@@ -264,6 +264,8 @@ struct Check<'a> {
     repairs_log: bool,
     /// The header of the newest intact checkpoint.
     newest: Option<CheckpointHeader>,
+    /// Whether the check has reached the end of later entries whose node was cut off by then.
+    is_archive_cut_off: bool,
     checked: Checked,
 }
 
@@ -280,7 +282,16 @@ impl<'a> Check<'a> {
             log: None,
             findings: Vec::new(),
         };
-        Self { disk, directory, is_backup, is_alone: false, repairs_log: false, newest: None, checked }
+        Self {
+            disk,
+            directory,
+            is_backup,
+            is_alone: false,
+            repairs_log: false,
+            newest: None,
+            is_archive_cut_off: false,
+            checked,
+        }
     }
 
     fn finish(self, identity: Option<Identity>) -> Checked {

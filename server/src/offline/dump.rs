@@ -97,6 +97,9 @@ fn dump_log(
     }
     if let Some(later) = later {
         printer.print_later_entries(disk, &later)?;
+        if let Some(missing) = later.describe_missing_end() {
+            writeln!(printer.out, "-- {missing}")?;
+        }
     }
     Ok(printer.damaged)
 }

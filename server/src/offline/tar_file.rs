@@ -8,13 +8,14 @@ use std::sync::Arc;
 
 use super::OfflineError;
 use super::archive::is_later_file;
+use super::backups::time_of;
 use crate::directory::{BACKUP, CHECKPOINT, IDENTITY, LOG, is_own_file};
 use crate::disk::{Disk, DiskFile};
 
 /// A log of 256 GiB in the smallest segments has this many files.
 const FILES_MAX: usize = 1 << 18;
 
-/// A disk that can only be read, and has the files of one backup.
+/// A disk that can only be read, and has the files of one backup, or of the directory of a schedule.
 #[derive(Debug)]
 pub(crate) struct TarFile(BTreeMap<PathBuf, Member>);
 
@@ -49,17 +50,31 @@ impl TarFile {
             _ => refused(&format!("is cut or damaged ({error}): use another copy of it")),
         })?;
         let is_manifest = |(path, member): &&(PathBuf, Member)| path.ends_with(BACKUP) && member.length > 0;
-        let root = match members.iter().filter(is_manifest).collect::<Vec<_>>()[..] {
-            [(manifest, _)] => manifest.with_file_name(""),
+        let backups =
+            Vec::from_iter(members.iter().filter(is_manifest).map(|(path, _)| path.with_file_name("")));
+        let root = match &backups[..] {
+            [backup] => backup.clone(),
             [] if members.iter().any(|(path, _)| path.ends_with(IDENTITY)) => {
                 return Err(refused("has a data directory, not a backup: unpack it, and give the directory"));
             }
             [] => return Err(refused("has no finished backup: make it again")),
-            _ => return Err(refused("has several backups, or one twice: unpack it, and choose one")),
+            _ => schedule_of(&backups)
+                .ok_or_else(|| refused("has several backups, or one twice: unpack it, and choose one"))?,
         };
         let rooted = |(path, member): (PathBuf, _)| Some((name.join(path.strip_prefix(&root).ok()?), member));
         Ok(Self(members.into_iter().filter_map(rooted).collect()))
     }
+}
+
+/// The directory of scheduled backups that all of these are in, each of them once.
+fn schedule_of(backups: &[PathBuf]) -> Option<PathBuf> {
+    let directory = backups.first()?.parent()?;
+    let is_scheduled = |backup: &PathBuf| {
+        let name = backup.file_name().unwrap_or_default().to_string_lossy();
+        backup.parent() == Some(directory) && time_of(name.trim_start_matches('.')).is_some()
+    };
+    let count = BTreeSet::from_iter(backups.iter().filter(|backup| is_scheduled(backup))).len();
+    (count == backups.len()).then(|| directory.to_owned())
 }
 
 fn list(file: &Arc<File>) -> io::Result<Vec<(PathBuf, Member)>> {
@@ -114,8 +129,10 @@ impl Disk for TarFile {
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
-        let name = |path: &PathBuf| Some(path.strip_prefix(directory).ok()?.iter().next()?.to_str()?.into());
-        Ok(self.0.keys().filter_map(name).collect::<BTreeSet<_>>().into_iter().collect())
+        let inside =
+            self.0.range(directory.to_owned()..).map_while(|(path, _)| path.strip_prefix(directory).ok());
+        let name = |path: &Path| Some(path.iter().next()?.to_str()?.into());
+        Ok(inside.filter_map(name).collect::<BTreeSet<_>>().into_iter().collect())
     }
 
     fn lock(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {

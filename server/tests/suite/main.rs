@@ -14,6 +14,7 @@ mod drawings;
 mod embedded;
 mod environment;
 mod faithless;
+mod histories;
 mod hostile;
 mod http;
 mod imports;

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 /// Runs a line in which `tool` is the program. Expects this exit code, and returns output and errors.
 #[track_caller]
-fn shell(directory: &Path, code: i32, line: &str) -> String {
+pub(crate) fn shell(directory: &Path, code: i32, line: &str) -> String {
     let line = format!("exec 2>&1; tool() {{ timeout 60 \"$0\" \"$@\"; }}; {line}");
     let done = command("bash").args(["-c", &line, PROGRAM]).current_dir(directory).output().unwrap();
     let said = String::from_utf8_lossy(&done.stdout).into_owned();
@@ -16,7 +16,7 @@ fn shell(directory: &Path, code: i32, line: &str) -> String {
     said
 }
 
-fn start(directory: &Path, data: &str) -> (Server, Client) {
+pub(crate) fn start(directory: &Path, data: &str) -> (Server, Client) {
     let mut command = command(PROGRAM);
     command
         .args(["--data", data, "--listen=127.0.0.1:0", "--segment-mib=1", "--checkpoint-mib=1"])

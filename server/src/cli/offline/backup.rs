@@ -96,6 +96,12 @@ fn stream(disk: &dyn Disk, from: &Path, with_history: bool) -> Result<(), Offlin
     let mut later = "";
     let manifest = match offline::existing_backup(disk, from)? {
         Some(backup) => {
+            if backup != from {
+                message::say(
+                    PROGRAM,
+                    format_args!("reading the backup {}, the newest complete one", backup.display()),
+                );
+            }
             if has_later_entries(disk, &backup) {
                 later =
                     "The later entries follow these: 'quorate-server check' says which times they restore.\n";

@@ -121,7 +121,8 @@ fn check_lag(disk: &dyn Disk, path: &Path, lag_max: Duration) -> Result<ExitCode
             report(&format!("the archive is {} behind: {state}\n", duration::text(lag)), ExitCode::SUCCESS)
         }
         false => {
-            let advice = "check that the node and 'backup --follow' run, and read their logs";
+            let advice =
+                "check that the node runs and has a leader, that 'backup --follow' runs, and read their logs";
             let text =
                 format!("WRONG: the archive is {} behind: {state}\n    {advice}\n", duration::text(lag));
             report(&text, EXIT_FAILURE.into())

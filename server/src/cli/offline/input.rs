@@ -29,10 +29,6 @@ pub(super) struct Input {
 }
 
 impl Input {
-    pub(super) fn open(disk: &Arc<dyn Disk>, path: &Path) -> Result<Self, OfflineError> {
-        Self::open_as_given(disk, path, &usual_scratch())?.newest()
-    }
-
     /// Chooses the backup that has the state before a moment, or else the newest. Also returns the first entry that is
     /// not a part of that state.
     pub(super) fn choose(self, before: Option<Before>) -> Result<(Self, Option<Index>), OfflineError> {
@@ -56,6 +52,9 @@ impl Input {
             return Ok(Self { disk: disk.clone(), path: data_directory(path)? });
         } else if path.metadata().is_ok_and(|metadata| !metadata.is_dir()) {
             (File::open(path), path)
+        } else if let Some(tar_file) = path.parent().filter(|parent| parent.is_file()) {
+            // The messages name one of several backups in a tar file in this way.
+            return Ok(Self { path: path.into(), ..Self::open_as_given(disk, tar_file, scratch)? });
         } else {
             return Ok(Self { disk: disk.clone(), path: path.into() });
         };

@@ -1,8 +1,10 @@
 //! Says which state `export` and `restore` have reached, and how exactly its time is known.
 
+use quorate_command_line::message;
 use quorate_protocol::{Index, NodeId};
 
 use super::input::Input;
+use crate::cli::PROGRAM;
 use crate::offline::archive::{Before, Later, StateTime};
 use crate::offline::{Manifest, OfflineError, display_time, last_before};
 
@@ -31,7 +33,16 @@ impl Reached {
         let last =
             before.map_or(Ok(newest), |before| last_before(before, manifest.checkpoint_index(), newest))?;
         let (node, may_vary) = (manifest.source.node, wanted.is_some() || later.is_some());
-        let time = match later.map(|later| later.state_time(last)) {
+        if let Some(missing) = later.as_ref().and_then(Later::describe_missing_end) {
+            message::say(PROGRAM, missing);
+        }
+        let state_time = |later: Later| match wanted {
+            Some(Before::Time(time)) => {
+                StateTime { complete_at: later.complete_at(&manifest, last, time), written_by: time }
+            }
+            _ => later.state_time(last),
+        };
+        let time = match later.map(state_time) {
             Some(StateTime { complete_at: Some(complete_at), written_by }) => {
                 describe(node, complete_at, written_by, wanted)
             }
@@ -50,12 +61,12 @@ impl Reached {
 /// The state has all writes that the node had at `complete_at`, and none after `written_by`. The text names the node, as
 /// that may have been cut off from its cluster.
 fn describe(node: NodeId, complete_at: u64, written_by: u64, wanted: Option<Before>) -> String {
-    let (reached, latest) = match wanted {
-        Some(Before::Time(time)) => (complete_at.min(time), time),
-        _ => (complete_at, written_by),
+    let reached = match wanted {
+        Some(Before::Time(time)) => complete_at.min(time),
+        _ => complete_at,
     };
     let time = display_time(reached);
-    match (latest.saturating_sub(reached), wanted) {
+    match (written_by.saturating_sub(reached), wanted) {
         (0, _) => format!("exactly what node {node} had at {time}"),
         (seconds, Some(Before::Time(_))) => {
             format!(

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_protocol::{Index, entry};
 
 use super::later::{EntryFile, FILE_BYTES, Later};
+use super::step::{CORRECTION_MAX, Reading};
 use crate::directory::{SharedLock, create_durably};
 use crate::disk::Disk;
 use crate::log::LogError;
@@ -23,7 +24,7 @@ const READ_PAUSE: Duration = Duration::from_millis(100);
 const FAILED_READS_MAX: usize = 4;
 
 /// After this long without a pass, the whole machine may have been down.
-const INTERRUPTION_SECONDS_MIN: u64 = 120;
+const INTERRUPTION_MIN: Duration = Duration::from_secs(120);
 
 /// The time of the node's machine.
 pub(crate) trait Clock {
@@ -38,8 +39,11 @@ pub(crate) trait Clock {
 
 /// The time in seconds, rounded up, so that nothing has happened after it.
 pub(super) fn not_before_now(clock: &dyn Clock) -> u64 {
-    let now = clock.now();
-    now.as_secs() + u64::from(now.subsec_nanos() > 0)
+    rounded_up(clock.now())
+}
+
+fn rounded_up(time: Duration) -> u64 {
+    time.as_secs() + u64::from(time.subsec_nanos() > 0)
 }
 
 /// What a pass has found.
@@ -74,6 +78,8 @@ pub(super) struct Copier {
     /// The bytes of the last entry in the backup or its files, if a checkpoint has not replaced that entry.
     last_entry: Option<Vec<u8>>,
     reader: CommittedReader,
+    /// The last reading of the clock that this process has recorded.
+    reading: Option<Reading>,
 }
 
 impl Copier {
@@ -93,7 +99,7 @@ impl Copier {
             last_entry = log.reader.read_through(last, last, 0).ok().map(Vec::from);
         }
         let reader = CommittedReader::new(last, last_entry.clone());
-        Ok(Self { later, manifest, has_progress, last_entry, reader })
+        Ok(Self { later, manifest, has_progress, last_entry, reader, reading: None })
     }
 
     /// Copies what the node in the data directory `from` has committed since the last pass.
@@ -110,23 +116,49 @@ impl Copier {
         if original.identity.incarnation != self.manifest.source.incarnation {
             return Err(PassError::Gap("the backup is of another data directory".into()));
         }
-        let began_at = clock.now().as_secs();
+        let began = Reading::of(clock);
         let is_node_down = SharedLock::take(disk, from).is_ok();
         let progress = &mut self.later.progress;
-        if is_node_down || began_at > progress.ends_at + INTERRUPTION_SECONDS_MIN {
+        let pause = match self.reading {
+            Some(reading) => began.uptime.saturating_sub(reading.uptime),
+            None => began.time.saturating_sub(Duration::from_secs(progress.ends_at)),
+        };
+        if is_node_down || pause > INTERRUPTION_MIN {
             progress.away_since.get_or_insert(progress.complete_at);
         }
         let last_before = progress.last;
         let is_complete = self.copy_with_retries(disk, &log_of(from), clock)?;
-        if !is_node_down {
-            self.later.extend_to(not_before_now(clock));
+        if is_node_down {
+            self.store_progress(disk)?;
+            return Ok(Pass::NodeIsDown);
         }
-        if !is_node_down && is_complete {
-            self.later.progress.complete_at = began_at;
-            self.later.progress.away_since.take_if(|_| self.later.progress.last > last_before);
+        let ended = self.read_clock(disk, clock)?;
+        self.later.extend_to(rounded_up(ended.time));
+        let progress = &mut self.later.progress;
+        if is_complete {
+            progress.complete_at = ended.time_at(began.uptime).as_secs();
+            progress.away_since.take_if(|_| progress.last > last_before);
         }
         self.store_progress(disk)?;
-        Ok(if is_node_down { Pass::NodeIsDown } else { Pass::Done })
+        Ok(Pass::Done)
+    }
+
+    /// Reads the clock for a time that goes into a file, and records it if the clock was set since the last one.
+    fn read_clock(&mut self, disk: &dyn Disk, clock: &dyn Clock) -> Result<Reading, OfflineError> {
+        if !self.has_progress {
+            self.store_progress(disk)?;
+        }
+        let reading = Reading::of(clock);
+        let expected = match self.reading {
+            Some(previous) => previous.time_at(reading.uptime),
+            // Any time may have passed since the last process, so only a step back shows.
+            None => reading.time.max(Duration::from_secs(self.later.progress.ends_at)),
+        };
+        if reading.time.abs_diff(expected) > CORRECTION_MAX {
+            self.later.add_step(disk, rounded_up(expected), rounded_up(reading.time))?;
+        }
+        self.reading = Some(reading);
+        Ok(reading)
     }
 
     /// Returns whether the files now have all entries that the log had at the call.
@@ -204,11 +236,9 @@ impl Copier {
         clock: &dyn Clock,
     ) -> Result<(), OfflineError> {
         let Some(last) = entry::iterate(entries).flatten().last() else { return Ok(()) };
-        if !self.has_progress {
-            self.store_progress(disk)?;
-        }
+        let until = rounded_up(self.read_clock(disk, clock)?.time);
         let progress = self.later.progress;
-        let until = not_before_now(clock);
+
         let file =
             EntryFile { first: progress.last + 1, last: last.index, since: progress.next_since(), until };
         self.later.add_file(disk, file, entries)?;

@@ -3,11 +3,13 @@
 //! ```text
 //! later/progress                                  how far the entries reach; replaced after each pass
 //! later/<first>-<last>-<since>-<until>.entries    the entries that the node committed between two times
+//! later/<n>-<last>-<complete>-<from>-<to>.step    empty: after the entry `last`, the clock was set
 //! ```
 //!
 //! `progress` is a [small file](crate::directory::small_file) with the magic number "QRMPROGR" and version 1. Its
 //! payload is [`Progress`], encoded with postcard. It is written before the first file of entries, and again after
-//! each, so it reveals a missing last file.
+//! each, so it reveals a missing last file. That is no damage: a program that copies the directory lists the files first,
+//! and reads `progress` when it may count further ones.
 //!
 //! A file of entries begins like a small file, with "QRMLATER" and version 1. That payload is the [`EntryFile`], and the
 //! incarnation of the backup's source. The entries follow as they are in the log, each with its own checksum.
@@ -20,11 +22,13 @@ use quorate_protocol::entry::{self, Entry};
 use quorate_protocol::{Incarnation, Index, parse};
 use serde::{Deserialize, Serialize};
 
+use super::step::ClockStep;
+use super::timeline::BackupTimes;
 use crate::directory::small_file::{SmallFile, replace_file};
 use crate::directory::{DirectoryError, failed};
 use crate::disk::Disk;
 use crate::log::BATCH_BYTES_MAX;
-use crate::offline::text::{named_time, time_name};
+use crate::offline::text::{self, named_time, time_name};
 use crate::offline::{Manifest, OfflineError};
 
 pub(in crate::offline) const LATER: &str = "later";
@@ -38,6 +42,9 @@ const FILE_BYTES_MAX: usize = FILE_BYTES + BATCH_BYTES_MAX;
 /// A log records a commit in its next batch, or after an idle second. So the entries that a backup has beyond the
 /// recorded commit may have been committed this long before the backup.
 const COMMIT_RECORDED_WITHIN_SECONDS: u64 = 2;
+
+/// A node that is down leaves the same `away_since` as one that is cut off, but then `ends_at` does not go on this far.
+const CUT_OFF_SECONDS_MIN: u64 = 10;
 
 const PROGRESS: SmallFile = SmallFile {
     magic: *b"QRMPROGR",
@@ -69,7 +76,7 @@ pub(crate) struct Progress {
     pub(crate) complete_at: u64,
     /// The last entry in the files, or the manifest's `committed` if there is no file.
     pub(crate) last: Index,
-    /// `complete_at` from before the node may have been down, until it commits again. The entries that it catches up
+    /// `complete_at` from before the node was cut off or may have been down, until it commits again. The entries that it catches up
     /// with are older than the pass that finds them.
     pub(crate) away_since: Option<u64>,
 }
@@ -78,6 +85,15 @@ impl Progress {
     /// The time from which on the next entries may have been written.
     pub(super) fn next_since(&self) -> u64 {
         self.away_since.unwrap_or(self.complete_at)
+    }
+
+    fn payload(&self) -> Vec<u8> {
+        postcard::to_stdvec(self).expect("numbers serialise")
+    }
+
+    /// Whether the last passes have found the node running, but long without its cluster.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.away_since == Some(self.complete_at) && self.ends_at > self.complete_at + CUT_OFF_SECONDS_MIN
     }
 }
 
@@ -114,6 +130,7 @@ impl EntryFile {
 pub(in crate::offline) fn is_later_file(name: &str) -> bool {
     [PROGRESS.name, PROGRESS.temporary, ENTRIES.temporary].contains(&name)
         || EntryFile::from_name(name).is_some()
+        || ClockStep::from_name(name).is_some()
 }
 
 /// Whether a backup has later entries, even if its other files are damaged.
@@ -164,7 +181,10 @@ pub(crate) struct Later {
     pub(crate) progress: Progress,
     /// Why the file `progress` cannot be read. `progress` is then guessed from the names.
     progress_problem: Option<String>,
+    /// What that file says, if it counts more files than there are. `progress` then ends with the last one.
+    counted: Option<Progress>,
     pub(super) files: Vec<EntryFile>,
+    pub(super) steps: Vec<ClockStep>,
 }
 
 impl Later {
@@ -184,7 +204,9 @@ impl Later {
             base: manifest.committed,
             progress,
             progress_problem: None,
+            counted: None,
             files: Vec::new(),
+            steps: Vec::new(),
         }
     }
 
@@ -204,6 +226,7 @@ impl Later {
             names => names.map_err(failed("list", &later.directory))?,
         };
         later.files = names.iter().filter_map(|name| EntryFile::from_name(name)).collect();
+        later.steps = names.iter().filter_map(|name| ClockStep::from_name(name)).collect();
         match progress {
             Ok(progress) => later.progress = progress,
             Err(error) if is_missing(&error) && later.files.is_empty() => return Ok(None),
@@ -213,12 +236,36 @@ impl Later {
                 later.progress_problem = Some(describe_unreadable(error));
             }
         }
-        // A kill may have come between a file and the `progress` that counts it.
-        if let Some(&newest) = later.files.last().filter(|file| file.last > later.progress.last) {
-            later.progress.last = newest.last;
-            later.extend_to(newest.until);
-        }
+        later.end_with_last_file(manifest);
         Ok(Some(later))
+    }
+
+    /// Makes `progress` agree with the files. A kill may have come before it counted the last one, and a copy may lack that.
+    fn end_with_last_file(&mut self, manifest: &Manifest) {
+        let newest = self.files.last().copied();
+        let last = newest.map_or(self.base, |file| file.last);
+        if last < self.progress.last {
+            self.counted = Some(self.progress);
+            let without_files = Self::new(&self.directory, manifest, self.progress.begins_at).progress;
+            self.progress.complete_at = newest.map_or(without_files.complete_at, |file| file.since);
+            self.progress.away_since = None;
+            self.steps.retain(|step| step.last < last);
+        }
+        if last != self.progress.last {
+            self.progress.last = last;
+            self.progress.ends_at = newest.map_or(self.progress.begins_at, |file| file.until);
+        }
+    }
+
+    /// Says how far the files reach, if the newest ones are missing.
+    pub(crate) fn describe_missing_end(&self) -> Option<String> {
+        let Progress { last, ends_at, .. } = self.progress;
+        Some(format!(
+            "this copy reaches to entry {last} and {}, and lacks the newest entries, {} to {}",
+            text::time(ends_at),
+            last + 1,
+            self.counted?.last
+        ))
     }
 
     /// The files in the order of their entries, and between them those that are missing.
@@ -238,9 +285,6 @@ impl Later {
             }
             parts.push(Ok(*file));
             next = next.max(file.last + 1);
-        }
-        if self.progress.last >= next {
-            parts.push(missing(next, self.progress.last));
         }
         if let Some(what) = self.progress_problem.clone() {
             parts.push(Err(Problem { path: self.directory.join(PROGRESS.name), what, first_lost: next }));
@@ -324,39 +368,36 @@ impl Later {
         self.directory.join(file.name())
     }
 
-    /// The paths of the files of entries, relative to the backup.
+    /// The paths of all files but `progress`, relative to the backup.
     pub(in crate::offline) fn relative_paths(&self) -> impl Iterator<Item = PathBuf> {
-        self.files.iter().map(|file| Path::new(LATER).join(file.name()))
+        let names = self.files.iter().map(EntryFile::name).chain(self.steps.iter().map(ClockStep::name));
+        names.map(|name| Path::new(LATER).join(name))
     }
 
     /// The relative path and the bytes of `progress` as it was when the files were listed, unless it was unreadable.
     pub(in crate::offline) fn listed_progress(&self) -> Option<(PathBuf, Vec<u8>)> {
-        let bytes = PROGRESS.encode(&self.progress_payload());
+        let bytes = PROGRESS.encode(&self.counted.unwrap_or(self.progress).payload());
         self.progress_problem.is_none().then(|| (Path::new(LATER).join(PROGRESS.name), bytes))
-    }
-
-    /// The first entry that the node may have got after this time, which must be within the progress.
-    pub(super) fn first_entry_after(&self, time: u64) -> Result<Index, Problem> {
-        let mut next = self.base + 1;
-        for part in self.parts() {
-            match part {
-                Ok(file) if file.until > time => break,
-                Ok(file) => next = next.max(file.last + 1),
-                Err(problem) => return Err(problem),
-            }
-        }
-        Ok(next)
     }
 
     /// When the data was as it is after the entry `last`.
     pub(crate) fn state_time(&self, last: Index) -> StateTime {
         let file_with =
             |index: Index| self.files.iter().find(|file| (file.first..=file.last).contains(&index));
+        let before_step = self.steps.iter().find(|step| step.last == last).map(|step| step.complete_at);
         let at_end = (last >= self.progress.last).then_some(self.progress.next_since());
         StateTime {
-            complete_at: file_with(last + 1).map(|next| next.since).or(at_end),
+            complete_at: before_step.or(file_with(last + 1).map(|next| next.since)).or(at_end),
             written_by: file_with(last).map_or(self.progress.begins_at, |file| file.until),
         }
+    }
+
+    /// The state after the entry `last` stands for `time`. Returns up to which time it has all that the node had. This
+    /// differs from [`state_time`](Self::state_time) if the clock was set while that state lasted.
+    pub(crate) fn complete_at(&self, manifest: &Manifest, last: Index, time: u64) -> Option<u64> {
+        let times = BackupTimes::of(manifest, self, None);
+        let with_time = times.stretches.iter().filter(|own| own.last == last && own.has(time));
+        with_time.map(|stretch| stretch.complete_at).max()
     }
 
     /// Durably adds a file. [`store_progress`](Self::store_progress) must have been called before.
@@ -376,17 +417,30 @@ impl Later {
         Ok(())
     }
 
-    /// Notes that the times up to `now` can be restored. A clock that was set back takes none of them away.
+    /// Notes that the times up to `now` can be restored. A correction of the clock takes none of them away.
     pub(super) fn extend_to(&mut self, now: u64) {
         self.progress.ends_at = self.progress.ends_at.max(now);
     }
 
-    pub(super) fn store_progress(&self, disk: &dyn Disk) -> Result<(), OfflineError> {
-        Ok(PROGRESS.store(disk, &self.directory, &self.progress_payload())?)
+    /// Durably notes that the clock shows `to` instead of `from`.
+    pub(super) fn add_step(&mut self, disk: &dyn Disk, from: u64, to: u64) -> Result<(), OfflineError> {
+        let number = self.steps.last().map_or(0, |step| step.number + 1);
+        let Progress { last, complete_at, away_since, .. } = self.progress;
+        let step = ClockStep { number, last, complete_at: self.progress.next_since(), from, to };
+        self.progress.ends_at = to;
+        self.progress.complete_at = complete_at.min(to);
+        self.progress.away_since = away_since.map(|since| since.min(to));
+        // In the other order, a kill would leave the old end after the step, as if passes had seen all times up to it.
+        self.store_progress(disk)?;
+        let path = self.directory.join(step.name());
+        disk.create(&path).map_err(failed("create", &path))?;
+        disk.sync_directory(&self.directory).map_err(failed("sync", &self.directory))?;
+        self.steps.push(step);
+        Ok(())
     }
 
-    fn progress_payload(&self) -> Vec<u8> {
-        postcard::to_stdvec(&self.progress).expect("numbers serialise")
+    pub(super) fn store_progress(&self, disk: &dyn Disk) -> Result<(), OfflineError> {
+        Ok(PROGRESS.store(disk, &self.directory, &self.progress.payload())?)
     }
 }
 

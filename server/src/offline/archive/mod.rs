@@ -11,7 +11,7 @@
 //! - `later`: the files. `copier`: makes the passes for one backup.
 //! - `archiver`: moves on to each new backup, and makes room on a full disk.
 //! - `before`: an index or a time, as people type it. `choice`: the backup and the entry for it.
-//! - `spans`: what an archive can restore.
+//! - `step`: a step of the clock. `timeline`: the state for each time. `spans`: what an archive can restore.
 //!
 //! # Invariants
 //!
@@ -19,6 +19,7 @@
 //! - Each backup is complete in itself: its later entries continue the manifest's `committed`.
 //! - The state for a time has no write that the node got after that time. It may lack the writes of the seconds
 //!   before, as only the passes have times.
+//! - An index or a time that stands for two states is refused.
 
 mod archiver;
 mod before;
@@ -26,14 +27,16 @@ mod choice;
 mod copier;
 mod later;
 mod spans;
+mod step;
+mod timeline;
 
 pub(crate) use archiver::{Archiver, PASS_INTERVAL};
 pub(crate) use before::Before;
-pub(crate) use choice::choose_backup;
+pub(crate) use choice::{choose_backup, refuse_ambiguous_index};
 pub(crate) use copier::{Clock, Pass, PassError};
 pub(super) use later::{LATER, Problem, is_later_file};
 pub(crate) use later::{Later, StateTime, has_later_entries};
-pub(crate) use spans::{Coverage, Span};
+pub(crate) use spans::{Coverage, Position, Span};
 
 #[cfg(test)]
 mod tests;

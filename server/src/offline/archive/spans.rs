@@ -1,9 +1,11 @@
 //! Sums up which times the later entries of backups can restore.
 
-use quorate_protocol::Index;
+use quorate_protocol::{Index, Term};
 use serde::Serialize;
 
 use super::Later;
+use super::timeline::{self, BackupTimes};
+use crate::offline::Manifest;
 
 /// The times that `--before` can reach without a gap, in seconds since 1970, and the indexes of those states.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -14,50 +16,73 @@ pub(crate) struct Span {
     pub(crate) last: Index,
 }
 
-impl Span {
-    /// What the later entries of one backup can restore. `first_lost` is the first entry that cannot be read.
-    pub(in crate::offline) fn of(later: &Later, first_lost: Option<Index>) -> Option<Self> {
-        let progress = later.progress;
-        let (to_unix_seconds, last) = match first_lost {
-            None => (progress.ends_at, progress.last),
-            Some(first_lost) => {
-                let last_intact = later.files.iter().take_while(|file| file.last < first_lost).last()?;
-                // The state at the very end of this file would need to know that the next one is later.
-                (last_intact.until.saturating_sub(1), first_lost - 1)
-            }
-        };
-        let span = Self { from_unix_seconds: progress.begins_at, to_unix_seconds, first: later.base, last };
-        (span.from_unix_seconds <= span.to_unix_seconds).then_some(span)
-    }
-
-    fn is_continued_by(&self, next: &Self) -> bool {
-        (self.from_unix_seconds..=self.to_unix_seconds).contains(&next.from_unix_seconds)
-            && (self.first..=self.last).contains(&next.first)
-    }
+/// An entry, ordered as in an election.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
+pub(crate) struct Position {
+    pub(crate) term: Term,
+    pub(crate) index: Index,
 }
 
 /// What a backup or a directory of backups can restore.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Coverage {
-    /// From old to new. A gap lies between any two.
+    /// From old to new. Between any two lies a gap or a step of the clock.
     pub(crate) spans: Vec<Span>,
     /// The newest backup has all entries that its node had at this time. `None` if it has no later entries.
     pub(crate) complete_unix_seconds: Option<u64>,
+    /// The last of the newest backup's later entries that can be restored.
+    pub(crate) last_entry: Option<Position>,
+    #[serde(skip)]
+    backups: Vec<BackupTimes>,
 }
 
 impl Coverage {
-    /// Puts the spans of an older backup before these.
-    pub(crate) fn extend_back(&mut self, older: Self) {
-        for span in older.spans.into_iter().rev() {
-            match self.spans.first_mut() {
-                Some(next) if span.is_continued_by(next) => {
-                    (next.from_unix_seconds, next.first) = (span.from_unix_seconds, span.first);
-                    // The last pass of the older backup ends after the newer one has begun.
-                    next.to_unix_seconds = next.to_unix_seconds.max(span.to_unix_seconds);
-                    next.last = next.last.max(span.last);
-                }
-                _ => self.spans.insert(0, span),
-            }
-        }
+    /// What the later entries of an intact backup can restore. `first_lost` is the first entry that cannot be read.
+    pub(in crate::offline) fn of(
+        manifest: &Manifest,
+        later: &Later,
+        first_lost: Option<Index>,
+        last_entry: Option<Position>,
+    ) -> Self {
+        let backups = vec![BackupTimes::of(manifest, later, first_lost)];
+        let complete_unix_seconds = first_lost.is_none().then_some(later.progress.complete_at);
+        Self { spans: spans(&backups), complete_unix_seconds, last_entry, backups }
     }
+
+    /// Adds an older backup.
+    pub(crate) fn extend_back(&mut self, older: Self) {
+        self.backups.splice(..0, older.backups);
+        self.spans = spans(&self.backups);
+    }
+}
+
+fn spans(backups: &[BackupTimes]) -> Vec<Span> {
+    let mut spans: Vec<Span> = Vec::new();
+    let mut previous_backup = None;
+    for stretch in timeline::stretches(backups) {
+        let backup = &backups[stretch.backup];
+        if backup.has_lost(&stretch) {
+            continue;
+        }
+        let is_same_backup = previous_backup == Some(stretch.backup);
+        let is_same_cluster = previous_backup.is_some_and(|number| backups[number].cluster == backup.cluster);
+        let is_continued = |span: &Span| {
+            stretch.from == span.to_unix_seconds + 1
+                && (is_same_backup || is_same_cluster && backup.base <= span.last)
+        };
+        match spans.last_mut() {
+            Some(span) if is_continued(span) => {
+                span.to_unix_seconds = stretch.end - 1;
+                span.last = span.last.max(stretch.last);
+            }
+            _ => spans.push(Span {
+                from_unix_seconds: stretch.from,
+                to_unix_seconds: stretch.end - 1,
+                first: if is_same_backup { stretch.last } else { backup.base },
+                last: stretch.last,
+            }),
+        }
+        previous_backup = Some(stretch.backup);
+    }
+    spans
 }

@@ -1,5 +1,8 @@
 //! Tests of the archive after kills, power cuts, damage and a full disk.
 
+mod clock;
+mod copies;
+
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -202,7 +205,11 @@ fn a_damaged_or_missing_file_is_named_and_what_comes_before_it_is_restored() {
             bytes[at] ^= 1;
             Some(bytes)
         });
-        for bytes in flipped.chain([None, Some(Vec::new()), Some(intact[..intact.len() - 1].to_vec())]) {
+        // Without its last file of entries, a backup only ends earlier.
+        let missing = (first_lost != 11).then_some(None);
+        for bytes in
+            flipped.chain(missing).chain([Some(Vec::new()), Some(intact[..intact.len() - 1].to_vec())])
+        {
             bytes.map_or_else(|| fs::remove_file(&path), |bytes| fs::write(&path, bytes)).unwrap();
             let name = path.file_name().unwrap().to_str().unwrap();
             let name = &name[..name.len().min(20)];
@@ -330,17 +337,6 @@ fn entries_that_follow_an_interruption_may_be_as_old_as_that() {
     site.write(1, 3, "value");
     site.pass().unwrap();
     assert_eq!(complete_at(), Some(START + 60));
-}
-
-#[test]
-fn after_the_clock_was_set_back_a_time_restores_no_later_write() {
-    let (mut site, backup) = Site::with_three_files();
-    site.clock.set(START - 100);
-    site.write(1, 3, "value");
-    let _ = site.back_up(9, false).unwrap();
-    site.clock.set(START + 100);
-    site.pass().unwrap();
-    assert_eq!(choose_backup(&RealDisk, site.path(), Before::Time(START + 15)).unwrap(), (backup, 8));
 }
 
 #[test]

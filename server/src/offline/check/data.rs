@@ -30,6 +30,12 @@ impl Check<'_> {
         let directory = checkpoints_of(self.directory);
         let indexes = match checkpoint::list(self.disk, &directory) {
             Ok(indexes) => indexes,
+            // Some programs copy no empty directory. The manifest says whether there was a checkpoint.
+            Err(CheckpointError::Io { source, .. })
+                if self.is_backup && source.kind() == ErrorKind::NotFound =>
+            {
+                Vec::new()
+            }
             Err(CheckpointError::Io { source, .. }) => {
                 let act = "without it no checkpoint can be found: make it readable, or put it back";
                 self.find(Severity::Wrong, &directory, None, format!("cannot be listed: {source}"), act);

@@ -6,7 +6,7 @@ use quorate_protocol::Index;
 
 use super::{Check, Severity};
 use crate::offline::Manifest;
-use crate::offline::archive::{Coverage, LATER, Later, Problem, Span, is_later_file};
+use crate::offline::archive::{Coverage, LATER, Later, Position, Problem, is_later_file};
 use crate::replica::Membership;
 
 impl Check<'_> {
@@ -31,7 +31,13 @@ impl Check<'_> {
             self.unknown_file(&directory.join(name));
         }
         let mut problems = Vec::new();
+        let mut last_entry = None;
         let Ok(()) = later.read(self.disk, 0..=last, |item| {
+            if let Ok((_, entry)) = &item
+                && problems.is_empty()
+            {
+                last_entry = Some(Position { term: entry.term, index: entry.index });
+            }
             match (item, &mut members) {
                 (Ok((_, entry)), Some(members)) => {
                     // The backup's own uncommitted entries may have been replaced.
@@ -50,10 +56,15 @@ impl Check<'_> {
         for Problem { path, what, .. } in problems {
             self.find(Severity::Wrong, &path, None, what, &advice);
         }
-        Some(Coverage {
-            spans: Span::of(&later, first_lost).filter(|_| is_base_intact).into_iter().collect(),
-            complete_unix_seconds: Some(later.progress.complete_at)
-                .filter(|_| is_base_intact && first_lost.is_none()),
+        if let Some(what) = later.describe_missing_end() {
+            let act =
+                "this is usual for a copy that was made while the schedule ran: for the rest, copy it again";
+            self.find(Severity::Note, &directory, None, what, act);
+        }
+        self.is_archive_cut_off = later.progress.is_cut_off() && last >= later.progress.last;
+        Some(match is_base_intact {
+            true => Coverage::of(manifest, &later, first_lost, last_entry),
+            false => Coverage::default(),
         })
     }
 }
