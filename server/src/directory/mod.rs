@@ -12,6 +12,7 @@
 //! DIR/diverged           exists if the node differs from a majority (R31)     divergence.rs
 //! DIR/checksum           the checksum of the entries in the checkpoints (R31) divergence.rs
 //! DIR/versions           the protocol versions of the other members           versions.rs
+//! DIR/contact            for how long the node has not been current           contact.rs
 //! DIR/recovered          the clusters that this one has taken over from       recovered.rs
 //! DIR/old-N/, next.*/    the data before and during a restore in place        replacement.rs
 //! DIR/log/               the log's segments, and a file that names the newest
@@ -39,6 +40,7 @@
 //! have lost acknowledged entries, its directory is refused, and not turned into that of a new replica (R30).
 
 mod boot;
+mod contact;
 mod divergence;
 mod error;
 mod held;
@@ -73,6 +75,7 @@ pub use lock::DirectoryLock;
 pub use vote::{DamagedCopy, VoteFile};
 
 pub(crate) use boot::check as check_boot;
+pub(crate) use contact::{CONTACT_INTERVAL, ContactFile, time_behind};
 pub(crate) use divergence::{MARKS_MAX, is_diverged, load_checksum, store_checksum, store_diverged};
 pub(crate) use error::failed;
 pub(crate) use held::{forget_held, load_held, remove_damaged, set_log_aside, store_held};
@@ -103,6 +106,7 @@ pub(crate) const CHECKSUM_TEMPORARY: &str = "checksum.tmp";
 pub(crate) const DIVERGED: &str = "diverged";
 pub(crate) const VERSIONS: &str = "versions";
 pub(crate) const VERSIONS_TEMPORARY: &str = "versions.tmp";
+const CONTACT: &str = "contact";
 pub(crate) const RECOVERED: &str = "recovered";
 pub(crate) const LOG: &str = "log";
 pub(crate) const CHECKPOINT: &str = "checkpoint";
@@ -140,6 +144,7 @@ pub(crate) const DATA_NAMES: &[&str] = &[
     DIVERGED,
     VERSIONS,
     VERSIONS_TEMPORARY,
+    CONTACT,
     RECOVERED,
     LOG,
     CHECKPOINT,

@@ -179,9 +179,15 @@ fn write_temporary(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), Dir
 
 /// Durably writes these bytes to a file, and removes any bytes after them.
 pub(super) fn write(file: &dyn DiskFile, path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
+    write_unsynced(file, path, bytes)?;
+    file.sync_data().map_err(failed(SYNC, path))
+}
+
+/// Like [`write()`], but a crash may lose or damage the bytes.
+pub(super) fn write_unsynced(file: &dyn DiskFile, path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
     file.write_all_at(bytes, 0).map_err(failed(WRITE, path))?;
     if file.length().map_err(failed("read", path))? > bytes.len() as u64 {
         file.set_length(bytes.len() as u64).map_err(failed("truncate", path))?;
     }
-    file.sync_data().map_err(failed(SYNC, path))
+    Ok(())
 }

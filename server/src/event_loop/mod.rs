@@ -18,6 +18,7 @@
 //! - `effects`: carries out what the node asks for.
 //! - `gathering`: decides when a leader passes new entries on, so that fewer syncs carry more of them.
 //! - `certificate_warnings`: logs which clients have a certificate that expires soon.
+//! - `contact`: records for backups how long this node has not been current.
 //! - `pulse`, `metrics`: show other threads that the loop runs, and the state of the node.
 //!
 //! # Threads
@@ -38,6 +39,7 @@
 
 mod certificate_warnings;
 pub(crate) mod clients;
+pub(crate) mod contact;
 pub(crate) mod dial;
 mod directory_writer;
 mod effects;

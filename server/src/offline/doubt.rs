@@ -6,12 +6,15 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Duration;
 
 use quorate_protocol::{Durability, Index, Member};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::directory::{BootId, DirectoryError, Identity, check_boot, is_diverged, load_held, load_members};
+use crate::directory::{
+    BootId, DirectoryError, Identity, check_boot, is_diverged, load_held, load_members, time_behind,
+};
 use crate::disk::Disk;
 use crate::replica::Membership;
 
@@ -19,6 +22,9 @@ use crate::replica::Membership;
 pub(super) const DOUBT: &str = "doubt";
 
 const FILE_BYTES_MAX: usize = 64;
+
+/// A node that has not been current for longer is cut off. An election or a restart takes less.
+const BEHIND_MAX: Duration = Duration::from_secs(10);
 
 /// Why a data directory or a backup may lack writes that its cluster has acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error, Serialize, Deserialize)]
@@ -47,11 +53,25 @@ pub(crate) enum Doubt {
     Learner,
     #[error("the files that say whether the node is a member cannot be read")]
     Unreadable,
+    #[error(
+        "the node has not been up to date with a leader for more than {} s, so it may lack the latest writes",
+        BEHIND_MAX.as_secs()
+    )]
+    CutOff,
 }
 
 impl Doubt {
     /// Judges a data directory, whose node may be running. `identity` is after [`Identity::into_formed`].
     pub(super) fn of_directory(disk: &dyn Disk, directory: &Path, identity: &Identity) -> Option<Self> {
+        match Self::of_survivor(disk, directory, identity) {
+            Some(doubt) if doubt.is_fault() => Some(doubt),
+            _ if time_behind(disk, directory) > BEHIND_MAX => Some(Self::CutOff),
+            doubt => doubt,
+        }
+    }
+
+    /// Like [`of_directory`](Self::of_directory), for a node whose cluster is lost. That it is cut off is no news.
+    pub(super) fn of_survivor(disk: &dyn Disk, directory: &Path, identity: &Identity) -> Option<Self> {
         if !matches!(load_held(disk, directory), Ok(None)) {
             return Some(Self::Repairing);
         }

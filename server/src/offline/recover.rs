@@ -140,7 +140,7 @@ impl Survivor {
             checkpoint::verify(disk, &path, *index).ok().map(|(_, info)| info)
         });
         let base = checkpoint.map_or((0, 0), |info| (info.index, info.term));
-        let mut doubt = Doubt::of_directory(disk, directory, &identity);
+        let mut doubt = Doubt::of_survivor(disk, directory, &identity);
         let mut source = Source::read(disk, log_of(directory), base, may_be_absent)?;
         if doubt == Some(Doubt::Repairing) {
             let aside = Source::read(disk, directory.join(DAMAGED), base, true)?;

@@ -33,7 +33,7 @@ use smol::{LocalExecutor, Task};
 use thiserror::Error;
 
 use crate::checkpoint;
-use crate::directory::{self, BootId, DirectorySettings, LockLocation};
+use crate::directory::{self, BootId, ContactFile, DirectorySettings, LockLocation};
 use crate::disk::{self, Disk, RealDisk};
 use crate::event_loop::dial::{OwnAddresses, PeerDialer};
 use crate::event_loop::{
@@ -360,7 +360,7 @@ async fn serve(
     let Some(opened) = unless_interrupted(killed.as_mut(), stopped, recover(&settings)).await else {
         return Ok(());
     };
-    let (opened, election_seed, warnings) = opened?;
+    let (opened, contact, election_seed, warnings) = opened?;
     settings.node.election_seed = election_seed;
     settings.node.warnings = warnings;
     settings.node.checkpoint_keeps_up &=
@@ -383,7 +383,8 @@ async fn serve(
     if event_loop.exposes_users() {
         return shut_down(&event_loop, Vec::new(), EndReason::UsersWithoutTls).await;
     }
-    let tasks = start_tasks(&spawner, &settings, &event_loop, listeners, keeping_current, inquiries);
+    let mut tasks = start_tasks(&spawner, &settings, &event_loop, listeners, keeping_current, inquiries);
+    tasks.push(spawn(Box::pin(event_loop::contact::keep_recording(event_loop.clone(), contact))));
     let iterating = event_loop.clone();
     let iterations = spawner.spawn(Box::pin(async move { iterating.run_iterations().await }));
     (settings.started)();
@@ -567,7 +568,7 @@ fn recovery_timeout(settings: &ServerSettings) -> Duration {
 
 /// Recovers the node from its directory in another thread, and draws a seed for its election timeouts. Also
 /// returns what is wrong with the machine, one warning a line.
-async fn recover(settings: &ServerSettings) -> Result<(Opened, u64, String), ServerError> {
+async fn recover(settings: &ServerSettings) -> Result<(Opened, ContactFile, u64, String), ServerError> {
     let fresh = directory::random_incarnation().map_err(ServerError::Random)?;
     let seed = directory::random_incarnation().map_err(ServerError::Random)?;
     let ServerSettings { identity, data, boot, disk, segment_bytes, node, .. } = settings.clone();
@@ -575,6 +576,7 @@ async fn recover(settings: &ServerSettings) -> Result<(Opened, u64, String), Ser
     let open = move || {
         let caveats = machine::caveats(&data, identity.durability);
         caveats.iter().for_each(|caveat| tracing::warn!("{caveat}"));
+        let contact = ContactFile::open(disk.clone(), &data);
         let opened = node::open(&disk, &data, &identity, fresh, log, &node, boot);
         if opened.is_ok() && disk::is_open_to_all(&data) {
             tracing::warn!(
@@ -583,10 +585,10 @@ async fn recover(settings: &ServerSettings) -> Result<(Opened, u64, String), Ser
                 data.display()
             );
         }
-        opened.map(|opened| (opened, caveats.join("\n")))
+        opened.map(|opened| (opened, contact, caveats.join("\n")))
     };
-    let (opened, warnings) = smol::unblock(open).await?;
-    Ok((opened, seed.0, warnings))
+    let (opened, contact, warnings) = smol::unblock(open).await?;
+    Ok((opened, contact, seed.0, warnings))
 }
 
 /// Starts the log thread and the event loop of a recovered node.

@@ -5,10 +5,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The file that has a format's version, and the file whose comment draws the format's bytes.
-const FORMATS: [(&str, &str); 14] = [
+const FORMATS: [(&str, &str); 15] = [
     ("protocol/src/lib.rs", "protocol/src/frame.rs"),
     ("server/src/checkpoint/format.rs", "server/src/checkpoint/mod.rs"),
     ("server/src/directory/boot.rs", "server/src/directory/boot.rs"),
+    ("server/src/directory/contact.rs", "server/src/directory/contact.rs"),
     ("server/src/directory/divergence.rs", "server/src/directory/divergence.rs"),
     ("server/src/directory/held.rs", "server/src/directory/held.rs"),
     ("server/src/directory/identity.rs", "server/src/directory/identity.rs"),

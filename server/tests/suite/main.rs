@@ -9,6 +9,7 @@ mod backups;
 mod boot;
 mod certificates;
 mod command_line;
+mod cut_off;
 mod disk_faults;
 mod drawings;
 mod embedded;

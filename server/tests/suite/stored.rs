@@ -364,6 +364,7 @@ fn a_release_can_have_its_files_back_until_the_last_member_is_upgraded() {
         known.insert((b"QRMMEMB\n".to_vec(), 1)); // The release writes this file when a member is admitted.
         known.insert((b"QRMCSUM\n".to_vec(), 2)); // The release ignores this file if it cannot read it.
         known.insert((b"QRMVERS\n".to_vec(), 1)); // The release does not look at this file.
+        known.insert((b"QRMCONT\n".to_vec(), 1)); // Nor at this one.
         let client = nodes.start_first(2);
         let filler = vec![b'x'; 256 << 10];
         wait_for("a checkpoint of each node", || {
