@@ -19,8 +19,8 @@ const FORMATS: [(&str, &str); 15] = [
     ("server/src/directory/versions.rs", "server/src/directory/versions.rs"),
     ("server/src/directory/vote.rs", "server/src/directory/vote.rs"),
     ("server/src/log/format.rs", "server/src/log/mod.rs"),
-    ("server/src/offline/manifest.rs", "server/src/offline/manifest.rs"),
     ("server/src/offline/archive/later.rs", "server/src/offline/archive/later.rs"),
+    ("server/src/offline/manifest.rs", "server/src/offline/manifest.rs"),
 ];
 
 #[test]
