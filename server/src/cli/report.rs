@@ -198,7 +198,7 @@ fn describe_finding(text: &mut String, finding: &Finding) {
 
 /// The warning about a data directory or a backup that is no good copy of its cluster.
 pub(super) fn describe_doubt(doubt: Doubt) -> String {
-    format!("this copy may lack acknowledged writes: {doubt}. Prefer the copy of a voting member")
+    format!("this copy may lack acknowledged writes: {doubt}. Prefer the leader's copy")
 }
 
 /// The warning about a damaged checkpoint that was left out of a backup.

@@ -247,7 +247,11 @@ pub(crate) fn check_and_judge(
     }
     let doubt = identity.as_ref().and_then(|own| match is_backup {
         // Backups of releases before 0.1.2 record no doubt, but their entries may show one.
-        true => Doubt::load(disk, directory).or_else(|| Doubt::of_members(own, &members.unwrap_or_default())),
+        true => check
+            .is_archive_cut_off
+            .then_some(Doubt::CutOff)
+            .or_else(|| Doubt::load(disk, directory))
+            .or_else(|| Doubt::of_members(own, &members.unwrap_or_default())),
         false => Doubt::of_directory(disk, directory, own),
     });
     Ok(Judgement { checked: check.finish(identity), doubt, archive })

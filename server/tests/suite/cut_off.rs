@@ -50,6 +50,13 @@ fn the_backup_of_a_follower_that_is_cut_off_or_frozen_is_doubtful_until_it_has_c
     fs::create_dir(path.join("backups")).unwrap();
     fs::rename(path.join("copy"), path.join("backups/2020-01-01T000000Z")).unwrap();
 
+    let archive_is_current = || {
+        let (has_passed, said) = tool("backup node-3 archive --every 1d --follow --once", path);
+        assert!(has_passed, "{said}");
+        tool("check archive --max-lag 9s", path).0
+    };
+    wait_for("a current archive", || archive_is_current().then_some(()));
+
     cluster.server(2).pause();
     kill(&mut cluster, 1);
     for node in [2, 3] {
@@ -57,6 +64,9 @@ fn the_backup_of_a_follower_that_is_cut_off_or_frozen_is_doubtful_until_it_has_c
     }
     assert!(tool("check copy --format json", path).1.contains("\"cut-off\""));
     let (has_passed, said) = tool("restore copy --data new --dry-run", path);
+    assert!(!has_passed && said.contains(CUT_OFF), "{said}");
+    assert!(!archive_is_current());
+    let (has_passed, said) = tool("restore archive --data new --dry-run", path);
     assert!(!has_passed && said.contains(CUT_OFF), "{said}");
     let (_, said) = tool("backup node-3 backups --every 1s --keep 1 --once", path);
     let names = fs::read_dir(path.join("backups")).unwrap().map(|entry| entry.unwrap().file_name());
@@ -75,6 +85,8 @@ fn the_backup_of_a_follower_that_is_cut_off_or_frozen_is_doubtful_until_it_has_c
     for node in [2, 3] {
         wait_for("a backup without a warning", || (!is_cut_off(node, path)).then_some(()));
     }
+    wait_for("a current archive", || archive_is_current().then_some(()));
+    assert!(!tool("check archive", path).1.contains(CUT_OFF));
 }
 
 #[test]

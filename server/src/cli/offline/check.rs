@@ -24,8 +24,8 @@ pub(in crate::cli) struct Check {
     /// The output format.
     #[arg(long, value_enum, default_value = "text")]
     format: Format,
-    /// Only check that the entries of 'backup --follow' are at most this far behind, for example 5m. This reads no
-    /// data, so an alert can run it every minute. It prints only text.
+    /// Only check that the entries of 'backup --follow' are at most this far behind, for example 5m. The time for which
+    /// the node has been cut off counts, too. This reads no data, so an alert can run it every minute. It prints only text.
     #[arg(long, value_name = "DURATION", value_parser = lag, conflicts_with = "format")]
     max_lag: Option<Duration>,
 }
@@ -115,7 +115,7 @@ fn check_lag(disk: &dyn Disk, path: &Path, lag_max: Duration) -> Result<ExitCode
     let complete_at = later.progress.complete_at;
     // A time in the future would otherwise hide an archive that has stopped.
     let lag = Duration::from_secs(offline::now().abs_diff(complete_at));
-    let state = format!("it has all that the node had at {}", display_time(complete_at));
+    let state = format!("it has the writes up to {}", display_time(complete_at));
     match lag <= lag_max {
         true => {
             report(&format!("the archive is {} behind: {state}\n", duration::text(lag)), ExitCode::SUCCESS)

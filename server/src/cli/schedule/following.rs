@@ -64,6 +64,11 @@ impl<'a> Following<'a> {
                 let from = self.from.display();
                 match pass {
                     Pass::Done => info!("the committed entries are being copied to the newest backup"),
+                    Pass::NodeIsCutOff => {
+                        warn!(
+                            "the node on {from} is not up to date with a leader, so the archive falls behind"
+                        )
+                    }
                     Pass::NodeIsDown => {
                         warn!("no node runs on {from}, so the archive falls behind the cluster")
                     }

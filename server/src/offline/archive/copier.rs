@@ -7,13 +7,13 @@ use quorate_protocol::{Index, entry};
 
 use super::later::{EntryFile, FILE_BYTES, Later};
 use super::step::{CORRECTION_MAX, Reading};
-use crate::directory::{SharedLock, create_durably};
+use crate::directory::{SharedLock, create_durably, time_behind};
 use crate::disk::Disk;
 use crate::log::LogError;
 use crate::log::committed::CommittedReader;
 use crate::log::copy::may_have_changed;
 use crate::log::inspect::open_read_only;
-use crate::offline::{Manifest, OfflineError, Original, log_of};
+use crate::offline::{Doubt, Manifest, OfflineError, Original, log_of};
 
 /// The node may be changing its files, or may record the commit of its last entries only a second later. So a pass
 /// reads the log up to this many times, with this pause.
@@ -52,6 +52,8 @@ pub(crate) enum Pass {
     Done,
     /// No node runs on the directory, so the cluster may have further entries.
     NodeIsDown,
+    /// The node runs, but is not up to date with a leader.
+    NodeIsCutOff,
 }
 
 #[derive(Debug)]
@@ -110,7 +112,9 @@ impl Copier {
         clock: &dyn Clock,
     ) -> Result<Pass, PassError> {
         let original = Original::find(disk, from)?;
-        if let Some(doubt) = original.doubt.filter(|doubt| doubt.is_fault()) {
+        // What a node has committed is right even if it is cut off.
+        let is_cut_off = original.doubt == Some(Doubt::CutOff);
+        if !is_cut_off && let Some(doubt) = original.doubt.filter(|doubt| doubt.is_fault()) {
             return Err(OfflineError::Damaged(doubt.to_string()).into());
         }
         if original.identity.incarnation != self.manifest.source.incarnation {
@@ -118,6 +122,7 @@ impl Copier {
         }
         let began = Reading::of(clock);
         let is_node_down = SharedLock::take(disk, from).is_ok();
+        let behind = time_behind(disk, from);
         let progress = &mut self.later.progress;
         let pause = match self.reading {
             Some(reading) => began.uptime.saturating_sub(reading.uptime),
@@ -135,12 +140,18 @@ impl Copier {
         let ended = self.read_clock(disk, clock)?;
         self.later.extend_to(rounded_up(ended.time));
         let progress = &mut self.later.progress;
-        if is_complete {
-            progress.complete_at = ended.time_at(began.uptime).as_secs();
+        let began_at = ended.time_at(began.uptime);
+        if is_complete && behind.is_zero() {
+            progress.complete_at = began_at.as_secs();
             progress.away_since.take_if(|_| progress.last > last_before);
+        } else if is_complete {
+            progress.complete_at = progress.complete_at.max(began_at.saturating_sub(behind).as_secs());
+        }
+        if is_cut_off {
+            progress.away_since = Some(progress.complete_at);
         }
         self.store_progress(disk)?;
-        Ok(Pass::Done)
+        Ok(if is_cut_off { Pass::NodeIsCutOff } else { Pass::Done })
     }
 
     /// Reads the clock for a time that goes into a file, and records it if the clock was set since the last one.

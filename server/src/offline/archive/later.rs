@@ -72,7 +72,7 @@ pub(crate) struct Progress {
     pub(crate) begins_at: u64,
     /// The end of the last pass, which is the latest time that can be restored.
     pub(crate) ends_at: u64,
-    /// The files have all entries that the node had at this time.
+    /// The files have all entries that the node had at this time, and the node was not known to be behind its leader then.
     pub(crate) complete_at: u64,
     /// The last entry in the files, or the manifest's `committed` if there is no file.
     pub(crate) last: Index,
