@@ -41,7 +41,7 @@ impl TarFile {
         let refused = |why: &str| OfflineError::Damaged(format!("{} {why}", name.display()));
         if !Self::has_magic(&file) {
             return Err(OfflineError::WrongUse(format!(
-                "{} is neither a directory nor a tar tar_file: it is empty, cut, compressed or something else",
+                "{} is neither a directory nor a tar file: it is empty, cut, compressed or something else",
                 name.display()
             )));
         }

@@ -14,7 +14,7 @@ fn archive_write(directory: &Path, data: &str, value: &str) -> u64 {
     block_on(client.set("started", "yes")).unwrap();
     let schedule = format!("tool backup {data} backups --every 1d --once --follow");
     shell(directory, 0, &schedule);
-    let revision = block_on(client.set("key", value)).unwrap().revision;
+    let revision = block_on(client.set("key", value)).unwrap().revision();
     wait_for("the write in the archive", || {
         let newest = shell(directory, 0, &format!("{schedule} && tool export $(ls -d backups/2* | tail -1)"));
         newest.contains(&format!("key\t{value}\n")).then_some(())

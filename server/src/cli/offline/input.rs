@@ -61,7 +61,7 @@ impl Input {
         let mut file = file.map_err(failed("open", path))?;
         if file.is_terminal() {
             return Err(OfflineError::WrongUse(
-                "a terminal carries no tar_file: add '< FILE', or use a pipe".into(),
+                "a terminal carries no tar file: add '< FILE', or use a pipe".into(),
             ));
         }
         if !file.metadata().is_ok_and(|metadata| metadata.is_file()) {
