@@ -12,7 +12,7 @@ use quorate_command_line::export::{Output, mark_as_failed};
 use quorate_command_line::{escapes, message};
 use quorate_protocol::extension::Item;
 use quorate_protocol::request::{Range, RangeEnd};
-use quorate_protocol::shard::Slots;
+use quorate_protocol::shard::{Move, Slots};
 use quorate_protocol::user;
 
 use super::input::{Input, usual_scratch};
@@ -22,6 +22,7 @@ use crate::cli::PROGRAM;
 use crate::disk::Disk;
 use crate::offline::archive::Before;
 use crate::offline::{Doubt, OfflineError, Replayed};
+use crate::store::Shard;
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct Export {
@@ -37,7 +38,8 @@ pub(in crate::cli) struct Export {
     /// Print only this database of the Redis proxy. An import puts the keys back into it.
     #[arg(long, value_name = "N")]
     database: Option<Database>,
-    /// Print only the keys of these slots, such as 0-99,512.
+    /// Print only the keys of these slots, such as 0-99,512. This includes slots that a shard had handed over in an
+    /// unfinished move.
     #[arg(long)]
     slots: Option<Slots>,
     /// The prefix has escapes such as \xff, as 'dump' prints them.
@@ -57,33 +59,37 @@ fn print_keys(export: &Export, disk: &Arc<dyn Disk>) -> Result<ExitCode, Offline
     let prefix = export.database.unwrap_or_default().stored(&prefix);
     let (input, before) =
         Input::open_as_given(disk, &export.backup, &usual_scratch())?.choose(export.before)?;
-    let Replayed { mut store, last, manifest, .. } = Replayed::read(&*input.disk, &input.path, before)?;
+    let Replayed { store, last, manifest, .. } = Replayed::read(&*input.disk, &input.path, before)?;
     let reached = Reached::find(&input, Some(last + 1), export.before)?;
-    // As after a restore, a shard then owns the slots whose keys it has in full.
-    store.suspend_shard();
+    let shard = store.shard();
+    let printed = printed_slots(shard, export.slots.as_ref());
     let is_wanted = |Item { key, .. }: &Item<'_>| {
-        !user::is_reserved(key)
-            && store.owns(key)
-            && export.slots.as_ref().is_none_or(|slots| slots.has_key(key))
-            && export.database.is_none_or(|database| Database::of(key) == Some(database))
+        !user::is_reserved(key) && export.database.is_none_or(|database| Database::of(key) == Some(database))
     };
+    let is_printed = |item: &Item<'_>| printed.as_ref().is_none_or(|slots| slots.has_key(item.key));
     let mut out = Output::stdout()?;
     let mut count = 0u64;
     let range = Range { start: &prefix, end: RangeEnd::Prefix(&prefix) };
-    for Item { key, record } in store.scan(&range).filter(is_wanted) {
+    for Item { key, record } in store.scan(&range).filter(is_wanted).filter(is_printed) {
         out.add_line(|line| escapes::write_line(line, key, record.value, record.deadline, record.kind.0))?;
         count += 1;
     }
     out.finish()?;
     warn_of(Doubt::load(&*input.disk, &input.path));
-    if let (Some(shard), Some(slots)) = (store.shard(), &export.slots)
-        && !shard.owned().covers(slots)
+    if let (Some(shard), Some(asked), Some(printed)) = (shard, &export.slots, &printed)
+        && !printed.covers(asked)
     {
-        let (id, lacking) = (shard.id(), slots.without(shard.owned()));
+        let (id, lacking) = (shard.id(), asked.without(printed));
         message::say(
             PROGRAM,
             format_args!("shard {id} did not have the slots {lacking}: try the backups of the others"),
         );
+    }
+    if let Some(shard) = shard
+        && let Some((moving, remark)) = remark_on_move(shard, export.slots.as_ref())
+        && store.scan(&range).filter(is_wanted).any(|item| moving.has_key(item.key))
+    {
+        message::say(PROGRAM, remark);
     }
     let (keys, first) = (if count == 1 { "key" } else { "keys" }, manifest.checkpoint_index() + 1);
     message::say(
@@ -92,4 +98,40 @@ fn print_keys(export: &Export, disk: &Arc<dyn Disk>) -> Result<ExitCode, Offline
     );
     message::say(PROGRAM, format_args!("that is {}", reached.time));
     Ok(ExitCode::SUCCESS)
+}
+
+/// The slots whose keys are printed; `None` stands for all. The target of a move may have changed the keys of released
+/// slots since, so their copy at the source is printed only on request.
+fn printed_slots(shard: Option<&Shard>, asked: Option<&Slots>) -> Option<Slots> {
+    let Some(shard) = shard else { return asked.cloned() };
+    let Some(asked) = asked else { return Some(shard.owned().clone()) };
+    let complete = match shard.moving() {
+        Some(Move { slots, ticket: Some(_), .. }) => shard.owned().with(slots),
+        _ => shard.owned().clone(),
+    };
+    Some(asked.common(&complete))
+}
+
+/// The slots of an unfinished move that this shard did not own, and what to say if it has keys of them. Between the
+/// release and the take, no shard owns them, so the exports of both would silently lack them.
+fn remark_on_move(shard: &Shard, asked: Option<&Slots>) -> Option<(Slots, String)> {
+    let Move { id, to, slots, ticket, .. } = shard.moving()?;
+    let own = shard.id();
+    let slots = asked.map_or_else(|| slots.clone(), |asked| asked.common(slots));
+    let remark = match (ticket, asked) {
+        (Some(_), None) => format!(
+            "shard {own} had handed the slots {slots} over to shard {to}, so their keys are left out. If the export of \
+             shard {to} says that it had not taken them yet, export them here with --slots {slots}"
+        ),
+        (Some(_), Some(_)) => format!(
+            "shard {own} had handed the slots {slots} over to shard {to}, which may have newer values of their keys"
+        ),
+        (None, None) if *to == own => format!(
+            "shard {own} had not taken the slots {slots} from shard {from} yet, so their keys are left out: the backups \
+             of shard {from} have them",
+            from = id.from
+        ),
+        (None, _) => return None,
+    };
+    Some((slots, remark))
 }
