@@ -91,6 +91,7 @@
 //! whether the log has all entries after a checkpoint. Without them, an older checkpoint is useless, so the
 //! caller checks this.
 
+mod beginning;
 mod block;
 mod format;
 mod outgoing;
@@ -108,6 +109,7 @@ use thiserror::Error;
 
 use crate::disk::{self, Disk, is_shortage};
 
+pub(crate) use beginning::read_below;
 pub(crate) use block::next_block;
 pub use block::{Block, Item};
 pub(crate) use format::expected_bytes;

@@ -8,6 +8,7 @@
 //! - [`Survivor`]: makes a new cluster of one node from the only copy that is left of a cluster.
 //! - `TarFile`: reads a backup in a tar file. `Replayed`: the keys of a backup at one of its entries.
 //! - `archive`: adds a node's later entries to its backups, and finds the state at an index or a time.
+//! - `Comparison`: the users and the shard that a restore would reach, beside those of later states.
 //! - `Doubt`: why intact files may still be no good copy of their cluster.
 //!
 //! # A backup
@@ -42,6 +43,7 @@ pub(crate) mod archive;
 mod backup;
 mod backups;
 mod check;
+mod comparison;
 mod describe;
 mod doubt;
 mod dump;
@@ -75,6 +77,7 @@ pub use check::{
     MemberSummary, MembershipSummary, OriginSummary, Severity, VoteSummary, WholeCheckpoint, check,
 };
 pub(crate) use check::{Judgement, check_and_judge};
+pub(crate) use comparison::{Comparison, Regained};
 pub(crate) use doubt::Doubt;
 pub use dump::{DumpSettings, dump};
 pub use manifest::{BackedUpCheckpoint, Manifest};

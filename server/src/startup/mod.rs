@@ -54,10 +54,15 @@ impl Plan {
     }
 
     /// Returns why a start with these settings would fail, as far as that shows while a node may still run with them.
-    pub(crate) fn start_errors(&self) -> Vec<String> {
+    pub(crate) fn start_errors(&self, has_users: bool) -> Vec<String> {
         let mut errors = Vec::new();
         match self.tls.load(&self.server) {
-            Ok(tls) => errors.extend(self.network_error(Protection::of(tls.as_ref(), self.trusts_network))),
+            Ok(tls) => {
+                let protection = Protection::of(tls.as_ref(), self.trusts_network);
+                errors.extend(
+                    self.network_error(protection).or_else(|| self.users_error(protection, has_users)),
+                );
+            }
             Err(error) => errors.push(error.0),
         }
         errors.extend(self.check_ports().err().map(|error| error.0));
@@ -74,6 +79,11 @@ impl Plan {
         let names = [Some(&*self.listen), peers].into_iter().flatten();
         let addresses = names.flat_map(|name| self.server.resolver.resolve(name).unwrap_or_default());
         protection.check(&Vec::from_iter(addresses)).err().map(|error| error.to_string())
+    }
+
+    fn users_error(&self, protection: Protection, has_users: bool) -> Option<String> {
+        let exposes_users = has_users && protection == Protection::None && !self.server.peers.is_empty();
+        exposes_users.then(|| ServerError::UsersWithoutTls.to_string())
     }
 
     /// Returns the error of a start, if other nodes could not tell clients where to find this one.

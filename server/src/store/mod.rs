@@ -28,6 +28,7 @@ mod history;
 mod map;
 mod memory;
 pub(crate) mod mutation;
+mod outline;
 mod region;
 mod restoring;
 mod sessions;

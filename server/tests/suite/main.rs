@@ -28,6 +28,7 @@ mod nohup;
 mod offline;
 mod recover;
 mod replica_links;
+mod restore_checks;
 mod secrets;
 mod shards;
 mod signals;

@@ -99,7 +99,7 @@ fn a_dry_run_fails_for_other_members_beside_a_running_node_and_a_restore_only_wa
     let restore = "cat backup.tar | tool restore - --config node.toml --in-place";
     let others = "--id 1 --quorum 2 --replica 1=127.0.0.1:1 --replica 2=127.0.0.1:2";
     let warning = "the quorum is 2 in the settings, but 1 in the backup";
-    assert!(shell(path, 0, &format!("{restore} --dry-run")).contains("the settings match"));
+    assert!(shell(path, 0, &format!("{restore} --dry-run")).contains("the same members and quorum"));
     assert!(shell(path, 1, &format!("{restore} --dry-run {others}")).contains(warning));
     drop(server);
     assert_eq!(served(path, "data"), b"later");

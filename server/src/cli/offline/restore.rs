@@ -1,5 +1,7 @@
 //! `quorate-server restore`: into an empty directory, or in place of a node's data.
 
+mod objections;
+
 use std::path::{self, Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -8,19 +10,18 @@ use clap::Args;
 use quorate_command_line::message;
 use quorate_protocol::Index;
 
-use super::differences::{Planned, differences_from_directory, lost_learners};
 use super::input::{Input, check_owner, replace};
 use super::reached::Reached;
-use super::{report, warn_of};
+use super::report;
 use crate::cli::configuration::Configuration;
 use crate::cli::report::{describe_check, describe_restored};
 use crate::cli::{EXIT_FAILURE, PROGRAM, odd_name, refuse};
 use crate::directory::{self, Identity, Replacement};
 use crate::disk::Disk;
-use crate::node::data_bytes_max;
 use crate::offline::archive::Before;
-use crate::offline::{self, Changes, Checked, Contents, Judgement, NewCluster, OfflineError};
+use crate::offline::{self, Changes, Contents, Judgement, NewCluster, OfflineError};
 use crate::settings::{Plan, Settings, WrongSetting};
+use objections::{Intent, Objections, UserChoice, Weight};
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct Restore {
@@ -37,13 +38,17 @@ pub(in crate::cli) struct Restore {
     #[arg(long)]
     in_place: bool,
     /// Only check the backup and the settings, and compare them with each other and with the data directory. The node
-    /// may still run.
+    /// may still run. The settings are not compared with those of other nodes, such as their CA or --lease-ms.
     #[arg(long)]
     dry_run: bool,
     /// Leave out the users, so that clients on 127.0.0.1 or with a certificate may do everything. Use this flag for all
     /// nodes of the new cluster, or for none.
     #[arg(long)]
     without_users: bool,
+    /// Restore although that gives back a user, a token or a permission that was taken away later. The restored state is
+    /// the same with and without this flag.
+    #[arg(long)]
+    accept_revoked: bool,
     #[command(flatten)]
     settings: Settings,
 }
@@ -53,7 +58,16 @@ pub(super) fn run(
     configuration: &Configuration,
     disk: &Arc<dyn Disk>,
 ) -> Result<ExitCode, OfflineError> {
-    let Restore { backup, before: wanted, settings, without_users, in_place, dry_run, config } = restore;
+    let Restore {
+        backup,
+        before: wanted,
+        settings,
+        without_users,
+        accept_revoked,
+        in_place,
+        dry_run,
+        config,
+    } = restore;
     let plan = match settings.plan() {
         Ok(plan) => plan,
         Err(error) => return Ok(refuse(&error, configuration)),
@@ -80,13 +94,15 @@ pub(super) fn run(
     if let Some(warning) = odd_name(&server.identity.cluster) {
         message::say(PROGRAM, warning);
     }
+    let users = match (without_users, accept_revoked) {
+        (true, _) => UserChoice::LeaveOut,
+        (false, true) => UserChoice::AcceptRevoked,
+        (false, false) => UserChoice::RefuseRevoked,
+    };
+    let intent = Intent { plan: &plan, users, in_place };
     if dry_run {
-        let mut start_errors = plan.start_errors();
         // A file has all settings of the node. Flags may be only those that matter to a restore.
-        if config.is_some() {
-            start_errors.extend(plan.advertise_error());
-        }
-        return check_only(disk, &backup, wanted, &plan, &start_errors, in_place);
+        return check_only(disk, &backup, wanted, intent, config.is_some());
     }
     let fresh = directory::random_incarnation()?;
     let replacement = in_place.then(|| replace(&**disk, &server.data)).transpose()?;
@@ -104,9 +120,8 @@ pub(super) fn run(
     let changes = Changes { without_users, before, replaced, other_backups, takeover: None };
     let cluster = NewCluster::read(&*input.disk, &input.path, changes)?;
     let reached = Reached::find(&input, Some(cluster.last() + 1), wanted)?;
-    if let Some(Judgement { checked, doubt, .. }) = judged {
-        warn_of(doubt);
-        warn_of_differences(&checked, reached.last, &plan);
+    if Objections::find(intent, &input, judged.as_ref(), reached.last)?.say() == Weight::Refusal {
+        return Err(OfflineError::WrongUse("the restore is refused, and nothing was changed".into()));
     }
     // The copy of a pipe makes room for the new checkpoint.
     drop(input);
@@ -136,10 +151,10 @@ fn check_only(
     disk: &Arc<dyn Disk>,
     backup: &Path,
     wanted: Option<Before>,
-    plan: &Plan,
-    start_errors: &[String],
-    in_place: bool,
+    intent: Intent<'_>,
+    has_all_settings: bool,
 ) -> Result<ExitCode, OfflineError> {
+    let Intent { plan, in_place, .. } = intent;
     let server = &plan.server;
     let free_bytes = disk.free_bytes(nearest_directory(&server.data)).unwrap_or(u64::MAX);
     let (input, before) =
@@ -153,7 +168,6 @@ fn check_only(
     if !judgement.checked.ok {
         return report(&describe_check(&judgement), EXIT_FAILURE.into());
     }
-    let Judgement { checked, doubt, .. } = judgement;
     let reached = Reached::find(&input, before, wanted)?;
     if reached.may_vary {
         let Reached { last, time, .. } = &reached;
@@ -162,25 +176,20 @@ fn check_only(
             format_args!("a restore would reach entry {last}, as with --before {}: {time}", last + 1),
         );
     }
-    let may_lack_writes = doubt.is_some();
-    warn_of(doubt);
-    let differs = warn_of_differences(&checked, reached.last, plan);
-    let mut warnings = differences_from_directory(plan, checked.membership.as_ref());
-    warnings.extend(start_errors.iter().map(|error| format!("the node would not start: {error}")));
-    // Only a replay would give the exact size.
-    let data_bytes =
-        checked.checkpoints.iter().flat_map(|checkpoint| &checkpoint.whole).map(|whole| whole.bytes);
-    if data_bytes.max().is_some_and(|bytes| bytes > data_bytes_max(free_bytes)) {
-        let free = offline::display_bytes(free_bytes);
-        warnings.push(format!("the {free} of free disk space may be too little for this backup"));
-    }
-    warn(&warnings);
-    let node = server.identity.node;
-    if may_lack_writes || differs || !warnings.is_empty() {
-        let text = format!("node {node}: restore only if you accept these warnings; nothing was changed\n");
-        return report(&text, EXIT_FAILURE.into());
-    }
-    report(&format!("node {node}: the backup is intact, and the settings match it\n"), ExitCode::SUCCESS)
+    let mut objections = Objections::find(intent, &input, Some(&judgement), reached.last)?;
+    objections.check_start(plan, has_all_settings);
+    objections.check_disk_space(&judgement.checked, free_bytes);
+    let (verdict, code) = match objections.say() {
+        Weight::Refusal => ("a restore would be refused; nothing was changed", EXIT_FAILURE.into()),
+        Weight::Warning => {
+            ("restore only if you accept these warnings; nothing was changed", EXIT_FAILURE.into())
+        }
+        Weight::Note if judgement.checked.membership.is_none() => ("the backup is intact", ExitCode::SUCCESS),
+        Weight::Note => {
+            ("the backup is intact, and has the same members and quorum as the settings", ExitCode::SUCCESS)
+        }
+    };
+    report(&format!("node {}: {verdict}\n", server.identity.node), code)
 }
 
 /// Checks the directory that `--in-place` would replace.
@@ -198,27 +207,6 @@ fn check_replaced(disk: &dyn Disk, data: &Path) -> Result<(), OfflineError> {
         message::say(PROGRAM, note);
     }
     check_owner(data)
-}
-
-/// Warns of what the operator may not intend with a restore up to the entry `last`. Returns whether there was a warning.
-fn warn_of_differences(backup: &Checked, last: Index, plan: &Plan) -> bool {
-    let server = &plan.server;
-    let mut warnings = Vec::new();
-    if let Some(members) = &backup.membership {
-        warnings = Planned::of(plan).differences_from_backup(members);
-        lost_learners(members).for_each(|note| message::say(PROGRAM, note));
-    }
-    if offline::was_restored_from(&*server.disk, &server.data, last) {
-        warnings.push(
-            "this backup was restored here before, and another restore undoes all writes since then".into(),
-        );
-    }
-    warn(&warnings);
-    !warnings.is_empty()
-}
-
-fn warn(warnings: &[String]) {
-    warnings.iter().for_each(|warning| message::say(PROGRAM, format_args!("warning: {warning}")));
 }
 
 /// The data directory, or its nearest parent that exists.
