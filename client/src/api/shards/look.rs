@@ -310,7 +310,7 @@ pub(super) fn refused_at(address: &str, error: Error) -> Error {
         Reason::Unauthenticated | Reason::NotAllowed => advised(
             error,
             &format!(
-                "; that is the answer of {address}. If it was restored with older users, restore it again with \
+                "; that is the answer of {address}. If it was restored with older users, restore the same moment again with \
                  `quorate-server restore --without-users`: the repair gives it those of the other shards"
             ),
         ),

@@ -170,7 +170,7 @@ impl Survey {
         let text = format!(
             "shard {} at {} and shard {} at {} serve the same data as different clusters. If one belongs to a copy, \
              leave its addresses out. If it was replaced, stop it. If a repair has missed it, stop the shards of that \
-             repair, restore their backups again, and run `quorate shards repair` with an address of each shard",
+             repair, restore each again to the same moment, and run `quorate shards repair` with an address of each shard",
             one.shard(),
             one.address(),
             other.shard(),
@@ -313,7 +313,8 @@ fn shard_locations(map: &Map) -> impl Iterator<Item = impl PartialEq> {
 pub(super) fn still_runs_message(original: &ClusterReport, other: &ClusterReport) -> String {
     format!(
         "shard {} still runs at {}: stop its nodes before the cluster at {} replaces it, or leave that address out. \
-         Replacing it loses its writes since the backup: to get only some keys back, use `quorate-server export`",
+         Replacing it loses its writes since the backup: to get only some keys back, use `quorate-server export \
+         --before` with a moment at which they were right",
         original.shard(),
         original.report.addresses.join(","),
         other.address()

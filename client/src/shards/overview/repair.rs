@@ -98,7 +98,7 @@ fn find_replacements(survey: &Survey) -> Result<Heirs<'_>, Error> {
         } else if is_blank && cluster.report.keys > 0 {
             format!(
                 "the cluster that calls itself shard {shard} is neither empty nor restored from a backup of a shard: \
-                 use a backup from after the first 'quorate shards add', or an empty cluster"
+                 restore a state from after the first 'quorate shards add', or an empty cluster"
             )
         } else if let Some(other) = heirs.insert(shard, cluster) {
             format!(
@@ -182,8 +182,10 @@ fn assign_restored_slots(
     let settlement = settle_restored(map, &states);
     if !settlement.lost.is_empty() && !accept_empty {
         return Err(Error::bad_request(format!(
-            "no shard has the keys of the slots {0}: take them as empty with --accept-empty. Then import what older \
-             backups of any shard have of them: `quorate-server export BACKUP --slots {0} | quorate import --if-absent`",
+            "no shard has the keys of the slots {0}. If you restored a time just after they had moved, restore all \
+             shards again to a time 10 s earlier. Otherwise take them as empty with --accept-empty, and import them from \
+             the shard that had them at the moment that you want: `quorate-server export BACKUPS --slots {0} --before \
+             MOMENT | quorate import --if-absent`. Without --before, you get the latest state, with any mistake in it",
             settlement.lost
         )));
     }
