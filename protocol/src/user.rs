@@ -9,7 +9,8 @@
 //! ```
 //!
 //! All keys that begin with [`RESERVED`] belong to the cluster and not to its applications. Only
-//! administrators read and write them. Scans and watches leave them out, unless the range begins among them.
+//! administrators read and write them, except that every user may read a shard's eras. Scans and watches leave them out,
+//! unless the range begins among them.
 //!
 //! A client shows a *token*, `NAME.SECRET`, whose secret is 32 random bytes in base64url. The store has only
 //! the token's BLAKE3 hash. The hash need not be slow like that of a password, because nobody can guess a

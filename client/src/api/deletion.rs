@@ -1,18 +1,12 @@
 //! Deletes ranges of keys in batches, and notes where in the log the deletes begin, as an undo needs that entry.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::sync::Mutex;
-
-use quorate_protocol::shard::{ShardId, shard_of, slot_of};
-use quorate_protocol::{Index, limits, user};
+use quorate_protocol::{limits, user};
 
 use super::Data;
+use super::first_entries::{FirstEntries, FirstEntry};
 use super::steps::{Action, Step, Steps};
 use super::update::write_batches;
-use crate::model::lock;
-use crate::{Client, Condition, Consistency, Error, ErrorKind, KeyRange, Refusal, SessionToken, Written};
+use crate::{Client, Condition, Consistency, Error, ErrorKind, KeyRange, Refusal, Written};
 
 /// The most keys that one batch of [`Client::delete_range`] removes. A page of a scan is such a batch.
 const DELETES_MAX: usize = 1000;
@@ -45,40 +39,21 @@ impl Client {
     }
 }
 
-/// Where the deletes begin in the log of one shard.
-#[derive(Clone, Copy, Debug)]
-pub struct FirstEntry {
-    shard: Option<ShardId>,
-    /// The entry that `quorate-server export --before` takes.
-    pub index: Index,
-    /// Without an acknowledgement, the index is only a lower bound.
-    is_confirmed: bool,
-}
-
-impl fmt::Display for FirstEntry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shard = self.shard.map(|shard| format!(" in shard {shard}")).unwrap_or_default();
-        match self.is_confirmed {
-            true => write!(f, "the deletes{shard} begin at log entry {}", self.index),
-            false => write!(f, "any deletes{shard} begin at log entry {} or later", self.index),
-        }
-    }
-}
-
 /// The deletes of one command, which may cover several ranges.
 #[derive(Debug)]
 pub struct Deletion<'a> {
     client: &'a Client,
-    first_entries: Mutex<BTreeMap<ShardId, FirstEntry>>,
+    first_entries: FirstEntries<'a>,
 }
 
 impl<'a> Deletion<'a> {
     /// Deletes nothing yet.
     pub fn new(client: &'a Client) -> Self {
-        Self { client, first_entries: Mutex::default() }
+        Self { client, first_entries: FirstEntries::new(client) }
     }
 
-    /// Like [`Client::delete_range`]. Calls `tell` once for each shard, as soon as the first entry there is known.
+    /// Like [`Client::delete_range`]. Calls `tell` for each shard as soon as the first entry there is known, and again
+    /// after the shard has gained slots.
     pub async fn delete(&self, range: KeyRange, tell: impl Fn(FirstEntry)) -> Result<u64, Error> {
         self.client.operation(self.visit_pages(range, Some(tell))).await
     }
@@ -100,7 +75,7 @@ impl<'a> Deletion<'a> {
 
     /// After an error or an interruption, the bounds for the shards that may have deletes of which nothing was told.
     pub fn unconfirmed(&self) -> Vec<FirstEntry> {
-        lock(&self.first_entries).values().filter(|entry| !entry.is_confirmed).copied().collect()
+        self.first_entries.unconfirmed()
     }
 
     /// Deletes the keys of a range. Without `tell`, only counts them.
@@ -138,7 +113,8 @@ impl<'a> Deletion<'a> {
         keys: &[(&[u8], Option<Condition<'_>>)],
         tell: impl Fn(FirstEntry),
     ) -> Result<Vec<Written>, Error> {
-        self.note_lower_bounds(keys.iter().map(|(key, _)| *key));
+        let plain_keys: Vec<_> = keys.iter().map(|(key, _)| *key).collect();
+        self.first_entries.note_bounds(&plain_keys).await?;
         let written = write_batches(
             self.client,
             keys,
@@ -152,38 +128,11 @@ impl<'a> Deletion<'a> {
         // With shards, an error is about only one of several batches.
         let is_unknown =
             |error: &Error| error.kind() == ErrorKind::OutcomeUnknown || self.client.is_sharded();
-        if !written.as_ref().is_err_and(is_unknown) {
-            lock(&self.first_entries).retain(|_, entry| entry.is_confirmed);
+        if written.as_ref().is_err_and(|error| !is_unknown(error)) {
+            self.first_entries.forget_bounds();
         }
         let written = written?;
-        self.confirm(&written).into_iter().for_each(tell);
+        self.first_entries.confirm(&written).await.into_iter().for_each(tell);
         Ok(written)
-    }
-
-    /// A delete comes after the entry at which the scan has found the key.
-    fn note_lower_bounds<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
-        let routing = &self.client.handle.routing;
-        let owners: BTreeSet<_> = keys.map(|key| routing.router.owner(slot_of(key))).collect();
-        for owner in owners {
-            let seen = SessionToken(routing.at(owner).sessions.seen());
-            let bound = FirstEntry { shard: seen.shard(), index: seen.index() + 1, is_confirmed: false };
-            lock(&self.first_entries).entry(shard_of(seen.0)).or_insert(bound);
-        }
-    }
-
-    /// Notes and returns the first entries of the shards that had none before these batches.
-    fn confirm(&self, written: &[Written]) -> Vec<FirstEntry> {
-        let mut tokens: Vec<_> =
-            written.iter().filter(|written| written.applied()).map(Written::token).collect();
-        tokens.sort_by_key(|token| (token.shard(), token.index()));
-        let mut new = Vec::new();
-        for token in tokens {
-            let entry = FirstEntry { shard: token.shard(), index: token.index(), is_confirmed: true };
-            if let Entry::Vacant(place) = lock(&self.first_entries).entry(shard_of(token.0)) {
-                place.insert(entry);
-                new.push(entry);
-            }
-        }
-        new
     }
 }

@@ -12,7 +12,8 @@ use quorate_tls::Owner;
 
 pub use super::address::{all_checked as checked_addresses, checked as checked_address};
 use super::client::{Core, of_older_server};
-pub use super::deletion::{Deletion, FirstEntry};
+pub use super::deletion::Deletion;
+pub use super::first_entries::FirstEntry;
 pub use super::regions::{Change as RegionsChange, clusters_at, no_region};
 pub use super::shards::{Depth, client_at, dry_run, spread_users, survey};
 use super::steps::Steps;

@@ -9,6 +9,7 @@ mod debug;
 mod deletion;
 pub(crate) mod earlier;
 pub(crate) mod expiry;
+mod first_entries;
 pub(crate) mod increment;
 #[doc(hidden)]
 pub mod internal;

@@ -112,7 +112,11 @@ impl Sessions {
     }
 
     pub(crate) fn is_open(&self, ack_level: AckLevel) -> bool {
-        lock(&self.state).by_ack_level[ack_level as usize].sequences.session().is_some()
+        self.id(ack_level).is_some()
+    }
+
+    pub(crate) fn id(&self, ack_level: AckLevel) -> Option<SessionId> {
+        lock(&self.state).by_ack_level[ack_level as usize].sequences.session()
     }
 
     /// Returns the progress of opening the session, and whether the caller has to start the task that opens

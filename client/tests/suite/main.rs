@@ -62,6 +62,7 @@ mod shards_fitness;
 mod shards_interrupted;
 mod shards_late;
 mod shards_mistakes;
+mod shards_undo;
 mod slowness;
 mod streams;
 mod table_keys;

@@ -7,6 +7,7 @@
 //! slots. So the revisions of a key never fall, wherever it moves. Once a cluster is divided, each shard also
 //! [marks](mark) the terms that it tells clients, so that a token says where it comes from.
 
+mod eras;
 mod map;
 mod slots;
 mod step;
@@ -18,6 +19,8 @@ use crate::request::Token;
 use crate::{ClusterId, Index, Term, limits};
 
 pub use crate::reason::{across_slots, moved};
+#[doc(hidden)]
+pub use eras::{Era, Eras};
 pub use map::{Location, Map, Owner, Standing};
 pub use slots::{InvalidSlots, SLOTS, Slot, Slots, slot_of};
 pub use step::{Copied, Departure, MoveId, Page, Secret, Step, Ticket};

@@ -59,7 +59,7 @@ pub use map::{AHEAD, ExpiryKey};
 pub use memory::Growth;
 pub use region::Region;
 pub use sessions::{Done, Session};
-pub use shard::{Eras, Shard};
+pub use shard::Shard;
 pub use snapshot::EndedSnapshot;
 
 /// Keys of up to this many bytes need no allocation of their own.

@@ -26,6 +26,7 @@ use crate::shards::{HOME, MoveProgress, Router, join_all, unknown};
 use crate::{Client, Error, Reason};
 
 pub use look::{Depth, survey};
+pub(super) use repair::REVISION_JUMP;
 pub use repair::Repaired;
 pub use users::spread_users;
 

@@ -8,8 +8,9 @@ use crate::Error;
 use crate::shards::overview::{ClusterReport, Task, decide};
 
 /// How far the revisions of restored shards jump. Clients may know of moves that no backup has, and their maps take
-/// only a higher number. After 1,000 such jumps a revision still fits into the 48 bits of a small record.
-const REVISION_JUMP: u64 = 1 << 38;
+/// only a higher number. The indexes that a restore skips do not ensure that: an empty stand-in skips none, and a running
+/// shard may have higher revisions still. After 1,000 such jumps a revision still fits into the 48 bits of a small record.
+pub(in crate::api) const REVISION_JUMP: u64 = 1 << 38;
 
 /// What [`Shards::repair`] has found.
 #[derive(Clone, Debug, Default)]

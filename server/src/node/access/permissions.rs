@@ -40,6 +40,8 @@ pub(super) fn check<'a>(
         Operation::Ping | Operation::Cancel { .. } | Operation::Members => Ok(()),
         // This key never exists, so the answer tells only how far the node has applied the log.
         Operation::Read { query: Query::Key(user::RESERVED), .. } => Ok(()),
+        // A user who deletes keys needs the index of that entry for an undo, and a shard's receipts have revisions.
+        Operation::Read { query: Query::Key(shard::Eras::KEY), .. } => known(user).map(|_| ()),
         Operation::Read { query: Query::Key(key), .. } => may_read(known(user)?, key),
         Operation::Read { query: Query::Version(key), .. } => may_read(known(user)?, key),
         Operation::Read { query: Query::Keys { keys, .. }, .. } => {

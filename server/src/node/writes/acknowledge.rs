@@ -44,13 +44,14 @@ use quorate_protocol::entry::Entry;
 use quorate_protocol::extension::WriteResult;
 use quorate_protocol::request::Token;
 use quorate_protocol::response::{Outcome, Receipt, Refusal, SessionError};
-use quorate_protocol::{Durability, Index, NodeId, NodeSet, Term, shard};
+use quorate_protocol::shard::{self, Eras};
+use quorate_protocol::{Durability, Index, NodeId, NodeSet, Term};
 
 use super::durable_positions::DurablePositions;
 use crate::node::effects::{ClientId, Effects};
 use crate::node::requester::Requester;
 use crate::replica::{Replica, Time};
-use crate::store::{Applied, Eras, Store};
+use crate::store::{Applied, Store};
 
 /// The greatest number of writes whose clients wait for a number of copies other than the quorum, or for
 /// progress messages. The node refuses further such writes as overloaded.

@@ -18,22 +18,19 @@
 //! - The revisions of a slot rise, also from one shard to the next (R34).
 
 mod copy;
-mod eras;
 mod steps;
 
 use quorate_protocol::extension::Write;
 use quorate_protocol::request::{Range, RangeEnd, Token};
-use quorate_protocol::shard::{self, Map, Move, Secret, ShardId, Slots, State, slot_of};
+use quorate_protocol::shard::{self, Eras, Map, Move, Secret, ShardId, Slots, State, slot_of};
 use quorate_protocol::{ClusterId, Index, parse, user};
 use serde::{Deserialize, Serialize};
 
 use super::Store;
 
 pub(super) use copy::SlotCopy;
-pub use eras::Eras;
 
 const STANDING_KEY: &[u8] = b"\0quorate\0shard\0standing";
-const ERAS_KEY: &[u8] = b"\0quorate\0shard\0eras";
 const MAP_KEY: &[u8] = b"\0quorate\0shard\0map";
 
 /// What the log says about a cluster that is a shard.
@@ -224,7 +221,7 @@ impl Store {
     pub(super) fn load_shard(&mut self) {
         let shard = || {
             let standing = self.load(STANDING_KEY)?;
-            Some(Box::new(Shard { standing, eras: self.load(ERAS_KEY)?, map: self.load(MAP_KEY)? }))
+            Some(Box::new(Shard { standing, eras: self.load(Eras::KEY)?, map: self.load(MAP_KEY)? }))
         };
         self.shard = self.is_extended.then(shard).flatten();
         self.offset = self.revision(self.applied) - self.applied;

@@ -4,11 +4,11 @@ use quorate_protocol::Index;
 use quorate_protocol::extension::{Event, ValueKind};
 use quorate_protocol::request::Token;
 use quorate_protocol::shard::{
-    self, Copied, Departure, Map, Move, MoveId, Owner, Page, Secret, ShardId, Slots, Step, Ticket, slot_of,
+    self, Copied, Departure, Era, Eras, Map, Move, MoveId, Owner, Page, Secret, ShardId, Slots, Step, Ticket,
+    slot_of,
 };
 
-use super::eras::Era;
-use super::{ERAS_KEY, Eras, MAP_KEY, STANDING_KEY, Shard, Standing};
+use super::{MAP_KEY, STANDING_KEY, Shard, Standing};
 use crate::mutant::{Mutant, is_on};
 use crate::store::{Growth, History, Key, Store};
 
@@ -41,7 +41,7 @@ impl Store {
                 if shard.owned() != &Slots::all() {
                     shard.eras.marks = Some(shard.id());
                 }
-                self.save(ERAS_KEY, &shard.eras);
+                self.save(Eras::KEY, &shard.eras);
                 self.save(MAP_KEY, &shard.map);
             }
         }

@@ -183,7 +183,7 @@ pub(super) enum Command {
         key: Option<OsString>,
         /// Remove all keys that begin with PREFIX, and print how many. It must not be empty. The keys are
         /// removed in batches, not all at once. JSON has the number in `deleted`. Standard error names the first
-        /// log entry, for an undo with `quorate-server export --before`
+        /// log entry in each shard, for an undo with `quorate-server export --before`
         #[arg(long, conflicts_with_all = ["key", "acks", "Conditions"])]
         prefix: Option<OsString>,
         /// With --prefix: only count the keys, and delete nothing. JSON has the number in `would_delete`

@@ -3,10 +3,13 @@
 //! Receipts, tokens and changes have revisions. The status, the ids of sessions and the numbers in refusals are
 //! indexes. A watch from before the oldest era has lost its history.
 
-use quorate_protocol::Index;
-use quorate_protocol::request::Token;
-use quorate_protocol::shard::{self, ShardId, Slots};
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
+
+use super::{ShardId, Slots, mark};
+use crate::Index;
+use crate::request::Token;
 
 /// The most eras that are kept, and the most ranges of slots in them. With these limits they fit into a value.
 const ERAS_MAX: usize = 1024;
@@ -16,26 +19,31 @@ const RANGES_MAX: usize = 64 << 10;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Eras {
     /// The shard's number, once it marks its terms with it.
-    pub(super) marks: Option<ShardId>,
+    pub marks: Option<ShardId>,
     /// The oldest first. There is always one.
     list: Vec<Era>,
 }
 
+/// A stretch of the log in which the shard's slots stay the same.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Era {
+pub struct Era {
     /// The entry with which the era begins.
-    pub(super) first: Index,
+    pub first: Index,
     /// What is added to the indexes of its entries.
-    pub(super) offset: Index,
+    pub offset: Index,
     /// The slots that the shard gained or lost when the era began.
-    pub(super) changed: Slots,
+    pub changed: Slots,
     /// The entry from which the change of slots counts for watches. For gained slots it is the entry of their last
     /// page, because their keys cannot change after that page.
-    pub(super) watched_from: Index,
+    pub watched_from: Index,
 }
 
 impl Eras {
-    pub(super) fn new(marks: Option<ShardId>) -> Self {
+    /// The key in which a shard stores its eras. Every user may read it.
+    pub const KEY: &[u8] = b"\0quorate\0shard\0eras";
+
+    /// One era, without an offset.
+    pub fn new(marks: Option<ShardId>) -> Self {
         Self { marks, list: vec![Era::default()] }
     }
 
@@ -49,13 +57,24 @@ impl Eras {
         index + self.list.iter().rfind(|era| era.first <= index).map_or(0, |era| era.offset)
     }
 
+    /// The index of the entry with this revision; none if it is too old to be known.
+    pub fn index(&self, revision: Index) -> Option<Index> {
+        let era = self.list.iter().rfind(|era| era.first.saturating_add(era.offset) <= revision)?;
+        Some(revision - era.offset)
+    }
+
+    /// Whether one of these entries has taken slots from another shard.
+    pub fn has_gained_slots(&self, entries: Range<Index>) -> bool {
+        self.list.iter().any(|era| entries.contains(&era.first) && era.watched_from < era.first)
+    }
+
     /// Converts an entry's position to the form that clients see, with its revision in place of its index.
     pub fn public(&self, Token { term, index }: Token) -> Token {
-        Token { term: self.marks.map_or(term, |shard| shard::mark(term, shard)), index: self.revision(index) }
+        Token { term: self.marks.map_or(term, |shard| mark(term, shard)), index: self.revision(index) }
     }
 
     /// The entry with the revision in a token. Revisions that are too old to be known count as the start of the log.
-    pub(super) fn local(&self, token: Token) -> Token {
+    pub fn local(&self, token: Token) -> Token {
         let Some(at) = self.list.iter().rposition(|era| era.first + era.offset <= token.index) else {
             return Token::default();
         };
@@ -66,12 +85,13 @@ impl Eras {
     }
 
     /// The slots that the shard had at an entry, if it has `owned` now.
-    pub(super) fn owned_at(&self, index: Index, owned: &Slots) -> Slots {
+    pub fn owned_at(&self, index: Index, owned: &Slots) -> Slots {
         let later = self.list.iter().rev().take_while(|era| era.watched_from > index);
         later.fold(owned.clone(), |owned, era| owned.difference(&era.changed))
     }
 
-    pub(super) fn begin(&mut self, era: Era) {
+    /// Adds an era, and forgets the oldest ones if there are too many.
+    pub fn begin(&mut self, era: Era) {
         self.list.push(era);
         let ranges = |list: &[Era]| list.iter().map(|era| era.changed.ranges().count()).sum::<usize>();
         while self.list.len() > ERAS_MAX || ranges(&self.list) > RANGES_MAX {
