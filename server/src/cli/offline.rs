@@ -103,7 +103,7 @@ The same by time, from the backups of 'backup --every 1d --follow':
 Exit codes:
   0  done
   1  failed, or the backup is damaged
-  2  usage error, or no backup reaches that entry or time")]
+  2  usage error, or --before stands for no state or for several")]
     Export(Export),
     /// Back up the data of a node, which may be running
     ///
@@ -173,9 +173,9 @@ Three nodes from one backup:
 Exit codes:
   0  done
   1  failed, the backup is damaged, or --dry-run has a warning
-  2  usage error
+  2  usage error, or refused: nothing was changed
   3  a node runs on the directory")]
-    #[command(mut_args = usual(&["config", "in-place", "dry-run", "before", "without-users", "id", "data", "replica", "quorum"]))]
+    #[command(mut_args = usual(&["config", "in-place", "dry-run", "before", "without-users", "accept-revoked", "id", "data", "replica", "quorum"]))]
     Restore(Box<Restore>),
     /// Make a cluster of one from the only copy left: the last resort
     ///

@@ -170,11 +170,8 @@ fn check_only(
     }
     let reached = Reached::find(&input, before, wanted)?;
     if reached.may_vary {
-        let Reached { last, time, .. } = &reached;
-        message::say(
-            PROGRAM,
-            format_args!("a restore would reach entry {last}, as with --before {}: {time}", last + 1),
-        );
+        message::say(PROGRAM, describe_reach(&reached, &input.path, backup));
+        message::say(PROGRAM, format_args!("that is {}", reached.time));
     }
     let mut objections = Objections::find(intent, &input, Some(&judgement), reached.last)?;
     objections.check_start(plan, has_all_settings);
@@ -190,6 +187,19 @@ fn check_only(
         }
     };
     report(&format!("node {}: {verdict}\n", server.identity.node), code)
+}
+
+/// Says how to name the same state later, and on other nodes. `chosen` is the backup that the argument `given` stands for.
+fn describe_reach(&Reached { last, committed, .. }: &Reached, chosen: &Path, given: &Path) -> String {
+    let is_inside = chosen != given && chosen.starts_with(given);
+    let backup = if is_inside { format!("the backup {}", chosen.display()) } else { "this backup".into() };
+    match committed == last {
+        true => format!("a restore would reach entry {last}, as with --before {} and {backup}", last + 1),
+        // The archive may yet get other entries with these indexes.
+        false => format!(
+            "a restore would reach entry {last}, which is not known to be committed, so give all nodes one tar file of {backup}"
+        ),
+    }
 }
 
 /// Checks the directory that `--in-place` would replace.
