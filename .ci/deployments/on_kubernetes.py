@@ -1,6 +1,9 @@
 """The manifests, on three machines: an upgrade of what the last release has deployed, and the life of a new cluster."""
 
-from machines import Machine, Network, eventually, require
+import re
+import time
+
+from machines import Machine, Network, eventually, host, require
 from manual import (
     ASKS_FOR_CERTIFICATES,
     NEWEST_BACKUP,
@@ -17,6 +20,7 @@ from manual import (
 
 PAGE = "kubernetes"
 DIRECTORY = "~/server/packaging/kubernetes"
+CRON_JOBS = "quorate-backup", "quorate-backup-node-2", "quorate-backup-node-3"
 
 
 class Namespace:
@@ -101,21 +105,83 @@ def add_users(desk: Machine) -> None:
     desk.paste(steps(PAGE, "Install", "create secret", "add spare", "status"))
 
 
-def production(desk: Machine) -> None:
+def await_backups(desk: Machine, *cron_jobs: str) -> None:
+    """Waits until a further Job of each has succeeded."""
+
+    def last_success(name: str) -> str:
+        return desk.run(f"kubectl get cronjob {name} -o jsonpath='{{.status.lastSuccessfulTime}}'")
+
+    earlier = {name: last_success(name) for name in cron_jobs}
+    eventually(f"Jobs of {cron_jobs} succeed", lambda: all(last_success(name) != earlier[name] for name in cron_jobs))
+
+
+def backups_outlive_the_machine_of_node_1(desk: Machine, machine: Machine) -> None:
+    await_backups(desk, *CRON_JOBS)
+    # The next Job must land on the machine before Kubernetes notices its death.
+    eventually("the end of a minute", lambda: 40 <= time.time() % 60 < 50)
+    machine.run("systemctl stop kubelet")
+    host(f"ip link set {machine.name} down")
+    stranded = f"kubectl get pod -o name --field-selector spec.nodeName={machine.name},status.phase=Pending"
+    eventually("a Job lands on the dead machine", lambda: desk.run(stranded))
+    eventually("a write without node 1", lambda: desk.works("quorate set machine dead"))
+    eventually("the Job gives up its claims", lambda: not desk.run(stranded))
+    eventually("the archive has the write", lambda: desk.works("./manage export machine | grep dead"))
+
+    desk.run("kubectl delete pod quorate-0 --force")
+    host(f"ip link set {machine.name} up")
+    machine.run("/share/kubernetes successor")
+    moved = "./manage export --from node-1 machine | grep dead"
+    await_backups(desk, CRON_JOBS[0])
+    eventually("node 1's archive goes on", lambda: desk.works(moved))
+    desk.run(f"kubectl delete node {machine.name}; quorate delete machine; quorate wait")
+
+
+def replace_the_disk_of_node_1(desk: Machine, space: Namespace) -> None:
+    space.moves_data(steps(PAGE, "Replace a dead disk", "delete pvc"))
+    await_status(desk, "not admitted")
+    admit = steps(PAGE, "Replace a dead disk", "admit", "wait\n")
+    eventually("node 1 is admitted", lambda: desk.works(admit))
+    await_backups(desk, *CRON_JOBS)
+
+
+def restore_an_earlier_state(desk: Machine, space: Namespace) -> None:
+    """A restore that the nodes would refuse stops none of them."""
+    heading, example = "Restore an earlier state", "/backups/node-1/2027-01-02T030000Z"
+    entry = desk.run("quorate delete --prefix greeting 2>&1 | grep -oP 'begin at log entry \\K[0-9]+'")
+    find = steps(PAGE, heading, "export").replace("'2027-01-02 15:04 UTC'", entry)
+    eventually("the archive has the entry", lambda: desk.works(find))
+    named = re.findall(r"/backups/node-\d/\S+Z", desk.attempt(find).stderr)[0]
+    desk.paste(steps(PAGE, heading, "fetch").replace(example, named))
+
+    pods = space.pods("metadata.uid")
+    restore = NEWEST_BACKUP + './manage restore "$backup" --before '
+    require_refusal(desk, restore + "'2h ago'", "needs an index")
+    require_refusal(desk, restore + str(int(entry) + 10**6), "no node was stopped")
+    desk.run("quorate users remove spare")
+    require_refusal(desk, restore + entry, "--accept-revoked")
+    require(space.pods("metadata.uid") == pods, "a refused restore has stopped a node")
+    desk.paste(NEWEST_BACKUP + steps(PAGE, heading, "dry-run").replace("812", f"{entry} --accept-revoked"))
+    require(desk.run("quorate get greeting --timeout 60s") == "hello", "this is not the earlier state")
+    # Only a warning is left, which does not stop `manage restore`.
+    desk.run(f'{restore}{entry} --accept-revoked; rm "$backup"')
+
+
+def production(desk: Machine, mortal: Machine) -> None:
     space = Namespace(desk, "production")
+    # Node 1 must run on a machine that can die, which that of the control plane cannot.
+    free = desk.run("""kubectl get pv -o jsonpath='{.items[?(@.status.phase=="Available")].metadata.name}'""").split()
+    disk = next(name for name in free if name.startswith(mortal.name))
+    desk.run(f"""kubectl create -f - <<<'{{"apiVersion": "v1", "kind": "PersistentVolumeClaim",
+        "metadata": {{"name": "data-quorate-0"}}, "spec": {{"volumeName": "{disk}",
+        "accessModes": ["ReadWriteOnce"], "resources": {{"requests": {{"storage": "20Gi"}}}}}}}}'""")
     desk.paste(steps(PAGE, "Install", "certificates init", "certificates issue", "apply"))
     add_users(desk)
     desk.run("quorate set greeting hello; seq -f '%g\t'$(printf %01000d 0) 20000 | ./manage quorate import")
     require(len(space.pods("spec.nodeName")) == 3, "nodes share a machine")
+    backups_outlive_the_machine_of_node_1(desk, mortal)
     with load(desk):
         rotate(desk, space)
-        space.moves_data(steps(PAGE, "Replace a dead disk", "delete job", "delete pvc"))
-        await_status(desk, "not admitted")
-        admit = steps(PAGE, "Replace a dead disk", "admit", "wait\n")
-        eventually("node 3 is admitted", lambda: desk.works(admit))
-        last_success = "kubectl get cronjob quorate-backup -o jsonpath='{.status.lastSuccessfulTime}'"
-        earlier = desk.run(last_success)
-        eventually("a Job succeeds", lambda: desk.run(last_success) != earlier)
+        replace_the_disk_of_node_1(desk, space)
         require("hello" in desk.run("./manage export greeting"), "the archive lacks a key")
         space.moves_data(steps(PAGE, "Back up", "fetch", "check"))
         space.moves_data(steps(PAGE, "Back up", "--history", "check"))
@@ -123,6 +189,7 @@ def production(desk: Machine) -> None:
     with load(desk, may_fail=True):
         space.moves_data(NEWEST_BACKUP + steps(PAGE, "Restore"), done_before="restored here before")
     require(desk.run("quorate get greeting --timeout 60s") == "hello", "this is not the backup")
+    restore_an_earlier_state(desk, space)
     desk.run("kubectl delete namespace production --wait=false")
 
 
@@ -150,7 +217,7 @@ def run(network: Network) -> None:
     try:
         upgrade_on_one_machine(desk)
         trial_without_tls(desk)
-        production(desk)
+        production(desk, mortal=machines[2])
         restore_elsewhere_and_grow(desk)
     except AssertionError:
         print(desk.attempt("kubectl get pod,pvc -o wide; kubectl events | tail -n 20").stdout)

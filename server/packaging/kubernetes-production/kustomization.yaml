@@ -3,7 +3,10 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
   - ../kubernetes
-  - backups.yaml
+  # Each node has its own backups, because a pod stays on a dead machine until an operator moves it.
+  - backups/node-1
+  - backups/node-2
+  - backups/node-3
 components:
   - separate-machines
 replacements:

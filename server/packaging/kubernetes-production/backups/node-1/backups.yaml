@@ -1,4 +1,6 @@
-# Name a storage class that outlives the machine and the disk of quorate-0.
+# The backups of node 1. Those of the other nodes are derived from this file, so a change here applies to all.
+#
+# Name a storage class that outlives the machine and the disk of a node.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -27,6 +29,11 @@ spec:
       template:
         spec:
           restartPolicy: Never
+          # With a grace period, a pod on a dead machine would stay Terminating, keep both claims, and forbid all further
+          # Jobs. A backup may be killed at any time.
+          terminationGracePeriodSeconds: 0
+          tolerations:
+            - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
           # Only pods on one machine can share a disk.
           affinity:
             podAffinity:
