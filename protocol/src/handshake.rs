@@ -70,10 +70,9 @@ pub enum Role {
 /// Identifies the backup from which a cluster was restored.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Origin {
-    /// The last entry in the backup.
+    /// The index after which the cluster's log begins. Restored replicas agree on it before they form a cluster.
     pub index: Index,
-    /// The hash of the checkpoint in the backup. It is the same on all replicas that were restored from the
-    /// same backup.
+    /// The hash of the restored checkpoint. It is the same on all replicas that have the same state and `index`.
     pub hash: [u8; 32],
 }
 

@@ -94,6 +94,7 @@
 mod beginning;
 mod block;
 mod format;
+mod origin;
 mod outgoing;
 pub mod part;
 mod reader;
@@ -114,9 +115,10 @@ pub(crate) use block::next_block;
 pub use block::{Block, Item};
 pub(crate) use format::expected_bytes;
 pub use format::{BLOCK_BYTES, BlockProblem, encode_record, encode_session};
+pub(crate) use origin::copy_to_index;
 pub use outgoing::Outgoing;
 pub use reader::{Damage, Loaded, Skipped, load_newest, remove_skipped, verify};
-pub(crate) use reader::{read_intact, verify_file, verify_on_device};
+pub(crate) use reader::{read_cluster, read_intact, read_terms, verify_file, verify_on_device};
 pub(crate) use thread::CancelledCheckpoint;
 pub use thread::{BlockPace, CheckpointEvent, CheckpointThread, DEFAULT_BYTES_PER_SECOND};
 pub use writer::CheckpointWriter;
@@ -386,7 +388,8 @@ pub fn remove_before(disk: &dyn Disk, directory: &Path, index: Index) -> Result<
     remove(disk, directory, &indexes)
 }
 
-fn remove(disk: &dyn Disk, directory: &Path, indexes: &[Index]) -> Result<(), CheckpointError> {
+/// Durably removes the checkpoints at these indexes.
+pub(crate) fn remove(disk: &dyn Disk, directory: &Path, indexes: &[Index]) -> Result<(), CheckpointError> {
     for index in indexes {
         remove_if_there(disk, &path(directory, *index))?;
     }

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-use quorate_protocol::Index;
+use quorate_protocol::{ClusterId, Index, Term};
 use thiserror::Error;
 
 use crate::disk::{Disk, DiskFile, is_unreadable};
@@ -140,6 +140,29 @@ pub fn verify(
     index: Index,
 ) -> Result<(CheckpointHeader, CheckpointInfo), Damage> {
     verify_file(&*disk.open_read(path)?, index)
+}
+
+/// Reads only the cluster's id from the checkpoint at `index`.
+pub(crate) fn read_cluster(disk: &dyn Disk, directory: &Path, index: Index) -> Result<ClusterId, Damage> {
+    let file = disk.open_read(&path(directory, index))?;
+    Ok(Reader::open(&*file, index)?.header.cluster)
+}
+
+/// Reads only the [terms](CheckpointHeader::terms) from the checkpoint at `index`.
+pub(crate) fn read_terms(
+    disk: &dyn Disk,
+    directory: &Path,
+    index: Index,
+) -> Result<Vec<(Index, Term)>, Damage> {
+    let file = disk.open_read(&path(directory, index))?;
+    let mut reader = Reader::open(&*file, index)?;
+    let mut contents = Contents::new(&reader.header);
+    while let Some(offset) = reader.next()?
+        && let (Kind::Terms, payload) = reader.block(offset)?
+    {
+        contents.take(Kind::Terms, payload).map_err(block_damage_at(offset))?;
+    }
+    Ok(contents.terms)
 }
 
 /// Like [`verify`], for a file that is open.
@@ -357,6 +380,12 @@ impl<'a> Reader<'a> {
         let mut bytes = [0; FOOTER_BYTES];
         self.file.read_exact_at(&mut bytes, self.end)?;
         Footer::parse(&bytes).ok_or(Damage::Footer)
+    }
+
+    /// Reads and checks the next block, and returns its kind and payload; `None` at the footer.
+    pub(super) fn next_block(&mut self) -> Result<Option<(Kind, &[u8])>, Damage> {
+        let Some(offset) = self.next()? else { return Ok(None) };
+        self.block(offset).map(Some)
     }
 
     /// Reads the next block and returns its offset; `None` at the footer.

@@ -145,7 +145,7 @@ impl CheckpointWriter {
         })
     }
 
-    fn take(&mut self, kind: Kind, payload: &[u8]) -> Result<(), CheckpointError> {
+    pub(super) fn take(&mut self, kind: Kind, payload: &[u8]) -> Result<(), CheckpointError> {
         self.contents.take(kind, payload).map_err(|problem| self.refused(problem))?;
         let mut frame = mem::take(&mut self.frame);
         format::encode_block(kind, payload, &mut frame);

@@ -73,11 +73,12 @@ pub(super) fn describe_check(Judgement { checked, doubt, archive }: &Judgement) 
             line(&mut text, "members", members.join(", "));
         }
         if let Some(origin) = &identity.origin {
-            line(
-                &mut text,
-                "origin",
-                format_args!("restored, entry {}, BLAKE3 {}", origin.index, origin.blake3),
-            );
+            let described = if identity.formed {
+                format!("restored, begins after index {}, BLAKE3 {}", origin.index, origin.blake3)
+            } else {
+                format!("restored, begins after index {}, or a higher one of another node", origin.index)
+            };
+            line(&mut text, "origin", described);
         }
     }
     if let Some(backup) = &checked.backup {
@@ -269,22 +270,27 @@ pub(super) fn describe_restored(data: &str, restored: &Restored, reached: &Reach
         &mut text,
         "holds",
         format_args!(
-            "{} key{} after entry {} of term {}: entries to {} are known to have been committed, {} more are treated \
+            "{} key{} after entry {}: entries to {} are known to have been committed, {} more are treated \
              as committed",
             checkpoint.keys,
             if checkpoint.keys == 1 { "" } else { "s" },
-            checkpoint.index,
-            checkpoint.term,
+            last,
             committed,
             last - committed
         ),
     );
     line(&mut text, "time", time);
+    // The checkpoint's hash depends on its index, which each node has chosen by itself.
+    let source = manifest.source.cluster_id().map_or("none".into(), |id| id.to_string());
     line(
         &mut text,
-        "origin",
-        format_args!("BLAKE3 {}, the same for every node of the cluster", hex(&checkpoint.hash)),
+        "state",
+        format_args!(
+            "cluster id {source}, entry {last}, {} bytes: the same for every node",
+            checkpoint.bytes
+        ),
     );
+    line(&mut text, "origin", format_args!("new indexes and fencing tokens are above {}", checkpoint.index));
     let limit = if may_vary { format!(" with --before {}", last + 1) } else { String::new() };
     let rest = if m > 1 {
         format!(

@@ -61,7 +61,7 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future;
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity, Welcome};
-use quorate_protocol::{Durability, Member, NodeId, NodeSet};
+use quorate_protocol::{Durability, Index, Member, NodeId, NodeSet};
 
 use crate::checkpoint::{CheckpointEvent, CheckpointThread};
 use crate::clock::Clock;
@@ -352,6 +352,10 @@ impl EventLoop {
     /// formed.
     pub(crate) fn awaited(&self) -> NodeSet {
         self.node.borrow().awaited()
+    }
+
+    pub(crate) fn higher_origin(&self) -> Option<Index> {
+        self.node.borrow().higher_origin()
     }
 
     /// Welcomes a replica that has connected with this protocol version.

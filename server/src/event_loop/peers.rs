@@ -41,15 +41,21 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
                 event_loop.remove_peer(node);
                 let why = format!("the connection has ended: {error}");
                 event_loop.note_link(node, LinkState::Down { address, fault: LinkFault::NotReached, why });
-                tracing::warn!(
-                    %node, address = %remote,
-                    "lost the link to a node, connecting again: {error}"
-                );
+                if !event_loop.node.borrow().may_be_raising_origin(node) {
+                    tracing::warn!(
+                        %node, address = %remote,
+                        "lost the link to a node, connecting again: {error}"
+                    );
+                }
                 event_loop.reactor.sleep(pauses.after_loss(event_loop.now().saturating_sub(connected))).await;
             }
             Err(error) => {
-                event_loop.note_link(node, error.link_state(&dialer.address));
-                if warnings.is_due(event_loop.now(), &error.to_string()) {
+                let state = error.link_state(&dialer.address);
+                // A node that raises its origin keeps listening, but answers nothing.
+                let is_expected = matches!(state, LinkState::Down { fault: LinkFault::NotReached, .. })
+                    && event_loop.node.borrow().may_be_raising_origin(node);
+                event_loop.note_link(node, state);
+                if !is_expected && warnings.is_due(event_loop.now(), &error.to_string()) {
                     tracing::warn!(
                         %node, address = dialer.address,
                         "cannot connect to a node, trying again: {error}"

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity, Welcome};
-use quorate_protocol::{CONFIGURATION_VERSION, Member, NodeId, NodeSet, VERSION};
+use quorate_protocol::{CONFIGURATION_VERSION, Index, Member, NodeId, NodeSet, VERSION};
 
 use super::{Caller, ClientId, Credentials, Effects, LinkState, Node, Phase};
 use crate::mutant::{Mutant, is_on};
@@ -25,6 +25,16 @@ impl Node {
     pub fn awaited(&self) -> NodeSet {
         let formation = &self.base.members.formation;
         if formation.is_formed() { NodeSet::default() } else { formation.missing() }
+    }
+
+    /// The index to which this restored node must [raise](super::raise_origin) its origin before its cluster can form.
+    pub(crate) fn higher_origin(&self) -> Option<Index> {
+        self.base.members.formation.higher_origin()
+    }
+
+    /// Whether a replica may close its connections for a moment, to raise its origin.
+    pub(crate) fn may_be_raising_origin(&self, node: NodeId) -> bool {
+        self.base.members.formation.may_be_raising_origin(node)
     }
 
     /// The answer to the handshake of a client, or of another replica if `to_replica`.

@@ -78,7 +78,7 @@ pub(crate) use running::Backlog;
 pub use settings::NodeSettings;
 pub(crate) use storage::{
     CheckpointInterval, Evidence, can_be_repaired, data_bytes_max, members_at, must_have_log,
-    must_reach_checkpoint,
+    must_reach_checkpoint, raise_origin,
 };
 pub use storage::{Opened, RecoveryError, State, open};
 pub use transfer_worker::{Installed, TransferCommand, TransferEvent, TransferWorker};

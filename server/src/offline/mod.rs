@@ -32,7 +32,7 @@
 //! - The tools decide what is intact, torn or damaged with the same code as a node at its start.
 //! - A new directory becomes valid with its last file, which is written when all other files are durable.
 //!   This file is the manifest of a backup, or the identity of a restored directory.
-//! - Restoring the same backup gives the same checkpoint, byte by byte, for every node and at any time.
+//! - Restoring the same backup gives the same checkpoint for every node and at any time, except for its index.
 //!
 //! # What is deliberately absent
 //!
@@ -48,6 +48,7 @@ mod describe;
 mod doubt;
 mod dump;
 mod manifest;
+mod origin;
 mod recover;
 mod replay;
 mod restore;
@@ -81,9 +82,10 @@ pub(crate) use comparison::{Comparison, Regained};
 pub(crate) use doubt::Doubt;
 pub use dump::{DumpSettings, dump};
 pub use manifest::{BackedUpCheckpoint, Manifest};
+pub(crate) use origin::was_restored_from;
 pub use recover::{Lacking, Survivor};
 pub(crate) use replay::{Replayed, last_before, refuse_unless_backup};
-pub(crate) use restore::{Changes, Contents, NewCluster, was_restored_from};
+pub(crate) use restore::{Changes, Contents, NewCluster};
 pub use restore::{Restored, restore, restore_without_users};
 pub(crate) use tar_file::TarFile;
 pub(crate) use text::now;

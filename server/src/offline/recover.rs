@@ -11,12 +11,10 @@
 //!
 //! The files of the copy are only read. Its directory is locked meanwhile, so that no node starts on it.
 
-mod fencing;
 mod readable;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
 use quorate_protocol::extension::Timestamp;
 use quorate_protocol::{Incarnation, Index, Leadership, Member, Quorums};
@@ -246,9 +244,7 @@ impl Survivor {
             Some((identity.node, configuration.member(identity.node)?.address.clone()))
         }));
         addresses.retain(|node, address| *node == identity.node && !address.is_empty());
-        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
         Takeover {
-            origin: fencing::next_origin(identity.origin.map_or(0, |origin| origin.index), self.last, now),
             predecessors: identity.cluster_id().into_iter().chain(earlier).collect(),
             joined: JoinedCluster { lease_ms, addresses },
         }

@@ -1,10 +1,11 @@
 //! Creates a data directory from a backup. The directory is for a node of a new cluster.
 //!
 //! The backup's checkpoint and log are applied to an empty store. The resulting state becomes a single
-//! checkpoint, the new cluster's *origin*. All replicas of the new cluster must begin with the same origin.
+//! checkpoint, the new cluster's *origin*. Its index is [far above](super::origin) the state's last entry, and the
+//! replicas of the new cluster agree on it before they form the cluster.
 //! The state also includes entries above the last recorded commit index, because clients may have received
 //! acknowledgements for them. If an entry was not acknowledged, the cluster may keep it or lose it (R20). The
-//! new log is empty and begins after the origin. The node's term begins with that of the last entry, so terms
+//! new log is empty and begins after the origin. The node's term begins above that of the last entry, so terms
 //! never decrease.
 //!
 //! The client sessions of the old cluster end. If a client repeats an old write, it is told that its session
@@ -14,11 +15,13 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use quorate_protocol::shard::ShardId;
 use quorate_protocol::{ClusterId, Incarnation, Index, user};
 
 use super::manifest::Manifest;
+use super::origin::{UsedIndexes, next_origin, skipped_term};
 use super::{OfflineError, Replayed, checkpoints_of, log_of, refuse_unless_empty, text, wrong_use};
 use crate::checkpoint::{self, CheckpointHeader, CheckpointInfo, CheckpointWriter, NO_CLUSTER};
 use crate::directory::{
@@ -36,7 +39,8 @@ use crate::store::{Region, Shard, Store};
 pub struct Restored {
     /// The content of the backup.
     pub manifest: Manifest,
-    /// The checkpoint with which the new cluster begins.
+    /// The checkpoint with which the new cluster begins. Its index is far above the backup's, and its first start
+    /// raises it to the highest among the cluster's nodes.
     pub checkpoint: CheckpointInfo,
     /// The directory's identity.
     pub identity: Identity,
@@ -78,17 +82,9 @@ pub(crate) struct Changes {
     pub(crate) other_backups: Vec<PathBuf>,
 }
 
-/// Whether the cluster of a data directory has formed from the state after the entry `last`.
-pub(crate) fn was_restored_from(disk: &dyn Disk, data: &Path, last: Index) -> bool {
-    let present = Identity::load(disk, data).map(Identity::into_formed);
-    matches!(present, Ok(Identity { formed: true, origin: Some(origin), .. }) if origin.index == last)
-}
-
 /// What a node keeps that takes over from its cluster.
 #[derive(Debug)]
 pub(crate) struct Takeover {
-    /// The index after which the new log begins.
-    pub(super) origin: Index,
     pub(super) predecessors: Vec<ClusterId>,
     /// Its own address and the lease, which the settings of a node with `--join` lack.
     pub(super) joined: JoinedCluster,
@@ -97,6 +93,8 @@ pub(crate) struct Takeover {
 /// Creates the data directory `to` from the backup `from`. `to` must be empty or absent. The node will have
 /// these `settings`. `fresh` is a new random number that identifies the directory. `segment_bytes` is the
 /// size of log segments.
+///
+/// The new cluster skips at least 10¹² revisions, so that its fencing tokens are above those of the old one.
 ///
 /// A marker file exists until the directory is complete. No node starts on a directory that contains this
 /// file.
@@ -134,6 +132,9 @@ pub(crate) struct NewCluster {
     state: Replayed,
     takeover: Option<Takeover>,
     contents: Contents,
+    /// The indexes that the other backups show.
+    others: Vec<UsedIndexes>,
+    replaced: Option<PathBuf>,
 }
 
 impl NewCluster {
@@ -148,12 +149,14 @@ impl NewCluster {
         if changes.without_users {
             state.store.remove_users();
         }
-        state.last = changes.takeover.as_ref().map_or(state.last, |takeover| takeover.origin);
         let contents = Contents::of(&state.store);
         state.store.end_sessions(); // The old cluster's clients cannot continue their sessions here.
         state.store.suspend_shard();
         state.store.forget_region();
-        Ok(Self { state, takeover: changes.takeover, contents })
+        // The backup itself may reach further than the state.
+        let backups = changes.other_backups.iter().map(PathBuf::as_path).chain([from]);
+        let others = backups.filter_map(|backup| UsedIndexes::of_backup(disk, backup)).collect();
+        Ok(Self { state, takeover: changes.takeover, contents, others, replaced: changes.replaced })
     }
 
     /// The last entry of the state.
@@ -191,8 +194,11 @@ impl NewCluster {
         fresh: Incarnation,
         segment_bytes: u64,
     ) -> Result<(Restored, Contents), OfflineError> {
-        let Self { state, takeover, contents } = self;
+        let Self { state, takeover, contents, mut others, replaced } = self;
         let manifest = state.manifest.clone();
+        others.extend(replaced.map(|data| UsedIndexes::of_directory(&**disk, &data)));
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let origin = next_origin(UsedIndexes::of(&manifest.source, state.last), &others, now);
         create_durably(&**disk, to)?;
         let unfinished = to.join(RESTORE_TEMPORARY);
         disk.create(&unfinished).map_err(failed("create", &unfinished))?;
@@ -202,7 +208,7 @@ impl NewCluster {
             disk.create_directory(&part).map_err(failed("create", &part))?;
         }
         disk.sync_directory(to).map_err(failed("sync", to))?;
-        let checkpoint = write_origin(state, disk, &checkpoints_of(to))?;
+        let checkpoint = write_origin(state, origin, disk, &checkpoints_of(to))?;
         let log = LogSettings { segment_bytes, durability: settings.durability, ..LogSettings::default() };
         let (log, _) = Log::open(disk.clone(), log_of(to), log, checkpoint.index)?;
         drop(log);
@@ -224,17 +230,19 @@ impl NewCluster {
     }
 }
 
-/// Writes the state as a checkpoint that does not belong to a cluster yet.
+/// Writes the state as a checkpoint at `index` that does not belong to a cluster yet.
 fn write_origin(
     mut state: Replayed,
+    index: Index,
     disk: &Arc<dyn Disk>,
     directory: &Path,
 ) -> Result<CheckpointInfo, OfflineError> {
+    let term = skipped_term(state.terms.last_term());
     let header = CheckpointHeader {
-        index: state.last,
-        term: state.terms.last_term(),
+        index,
+        term,
         cluster: NO_CLUSTER,
-        terms: state.terms.starts(state.last).to_vec(),
+        terms: [state.terms.starts(state.last), &[(state.last + 1, term)]].concat(),
         members: Vec::new(), // The restored cluster has other members, and its own quorum.
         configuration: None,
         is_extended: state.store.is_extended(),

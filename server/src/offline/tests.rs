@@ -310,10 +310,11 @@ fn what_a_truncation_took_back_is_neither_printed_nor_restored() {
         restore(&real, &directory.path().join("backup"), &to, &settings(), Incarnation(12), 16 << 10).unwrap()
     };
     let (first, second) = (restored("first"), restored("second"));
-    assert_eq!(first.checkpoint, second.checkpoint);
-    let path = crate::checkpoint::path(&checkpoints_of(&directory.path().join("first")), 6);
+    let index = first.checkpoint.index;
+    assert_eq!(first.checkpoint.bytes, second.checkpoint.bytes);
+    let path = crate::checkpoint::path(&checkpoints_of(&directory.path().join("first")), index);
     let mut records = Vec::new();
-    crate::checkpoint::read_intact(&RealDisk, &path, 6, |item| {
+    crate::checkpoint::read_intact(&RealDisk, &path, index, |item| {
         if let crate::checkpoint::Item::Record(quorate_protocol::extension::Item { record, .. }) =
             item.unwrap()
         {
@@ -390,8 +391,8 @@ fn sessions_are_printed_in_a_checkpoint_and_end_with_their_cluster() {
     let to = directory.path().join("restored");
     let from = directory.path().join("backup");
     let restored = restore(&real, &from, &to, &settings(), Incarnation(12), 16 << 10).unwrap();
-    let crate::checkpoint::CheckpointInfo { index, sessions, keys, .. } = restored.checkpoint;
-    assert_eq!((index, sessions, keys), (3, 0, 1));
+    let crate::checkpoint::CheckpointInfo { sessions, keys, .. } = restored.checkpoint;
+    assert_eq!((sessions, keys), (0, 1));
 
     let mut store = crate::store::Store::default();
     for (index, payload) in (1..).zip(&entries) {

@@ -143,6 +143,22 @@ impl Listeners {
         local_addresses(clients.chain(&self.peers).chain(&self.more_for_peers))
     }
 
+    /// Duplicates the sockets for clients and replicas. Their ports stay open as long as either copy does.
+    pub(super) fn duplicate(&self) -> Result<Self, ServerError> {
+        let one = |listener: &Listener| {
+            listener.get_ref().try_clone().and_then(Async::new).map_err(listen_error("the node's ports"))
+        };
+        let all = |listeners: &[Listener]| listeners.iter().map(one).collect::<Result<Vec<_>, _>>();
+        Ok(Self {
+            clients: one(&self.clients)?,
+            peers: self.peers.as_ref().map(one).transpose()?,
+            more_for_clients: all(&self.more_for_clients)?,
+            more_for_peers: all(&self.more_for_peers)?,
+            for_http: Vec::new(),
+            peers_error: None,
+        })
+    }
+
     /// All sockets for clients, and all sockets for replicas.
     pub(crate) fn into_sockets(self) -> (Vec<TcpListener>, Vec<TcpListener>) {
         let clients = iter::once(self.clients).chain(self.more_for_clients);

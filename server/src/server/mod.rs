@@ -21,14 +21,13 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_net::{TcpListener, TcpStream};
 use futures_lite::future::{self, BoxedLocal};
-use quorate_protocol::{Durability, NodeId, NodeSet};
+use quorate_protocol::{Durability, Index, NodeId, NodeSet};
 use smol::{LocalExecutor, Task};
 use thiserror::Error;
 
@@ -74,6 +73,9 @@ const RECOVERY_PATIENCE: Duration = Duration::from_secs(1);
 
 /// While the cluster forms, a replica checks at this interval which replicas are missing.
 const FORMING_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// While the cluster forms, a restored replica checks at this interval whether it must raise its origin.
+const ORIGIN_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Interval at which a replica checks that its data directory still exists, and the number of consecutive
 /// checks that must fail before it stops. A single failure is allowed: an operator may move the directory and
@@ -281,18 +283,32 @@ pub(crate) fn run_until_killed(
     ThreadGroup::run_in_new(|group| {
         // The HTTP thread ends with this function.
         let _http = start_http(&mut listeners, &inquiries, settings.server.tls.clone())?;
-        let reactor = Reactor::new(settings.server.busy_poll).map_err(ServerError::Reactor)?;
-        let executor = Rc::new(LocalExecutor::new());
         let stop = StopRequest::new(shutdown);
         let group = group.clone();
-        let killed = future::or(killed, async move { group.panicked().await });
-        // `serve` runs as a task of its own. The executor polls its main future each time any task wakes, which
-        // would be too often for `serve`.
-        let spawner = Spawner(Rc::downgrade(&executor));
-        let serving = serve(spawner, reactor.clone(), settings, listeners, stop, killed, inquiries);
-        let main = executor.spawn(serving);
-        reactor.block_on(&executor, main).map_err(ServerError::Reactor)?
+        let killed = Box::pin(future::or(killed, async move { group.panicked().await }));
+        let mut next = Some(Start { settings, listeners, killed, higher_origin: None });
+        while let Some(start) = next {
+            let reactor = Reactor::new(start.settings.server.busy_poll).map_err(ServerError::Reactor)?;
+            // All connections end with their executor, and only then is the directory unlocked.
+            let executor = Rc::new(LocalExecutor::new());
+            // `serve` runs as a task of its own. The executor polls its main future each time any task wakes, which
+            // would be too often for `serve`.
+            let spawner = Spawner(Rc::downgrade(&executor));
+            let main =
+                executor.spawn(serve(spawner, reactor.clone(), start, stop.clone(), inquiries.clone()));
+            next = reactor.block_on(&executor, main).map_err(ServerError::Reactor)??;
+        }
+        Ok(())
     })
+}
+
+/// What a replica starts with. A restored replica starts a second time if it has to raise its origin.
+struct Start {
+    settings: ExtendedSettings,
+    listeners: Listeners,
+    killed: BoxedLocal<()>,
+    /// The index to which the origin rises first.
+    higher_origin: Option<Index>,
 }
 
 /// Starts to answer HTTP requests, if the replica listens for any.
@@ -326,29 +342,30 @@ enum EndReason {
     Stopped,
     Killed,
     UsersWithoutTls,
+    HigherOrigin(Index),
     Failed(NodeError),
 }
 
+/// Runs a replica until it ends. Returns its next start, if it needs one.
 async fn serve(
     spawner: Spawner,
     reactor: Rc<Reactor>,
-    extended: ExtendedSettings,
-    mut listeners: Listeners,
+    start: Start,
     stop_request: Rc<StopRequest>,
-    killed: impl Future<Output = ()>,
     inquiries: Inquiries,
-) -> Result<(), ServerError> {
+) -> Result<Option<Start>, ServerError> {
+    let Start { settings: mut extended, mut listeners, mut killed, higher_origin } = start;
     let protection = extended.protection();
-    let ExtendedSettings { server: settings, unfinished_bytes_max, shard, is_stand_in, .. } = extended;
+    let ExtendedSettings { server: settings, unfinished_bytes_max, shard, is_stand_in, .. } =
+        extended.clone();
     let spawn = |task: BoxedLocal<()>| spawner.spawn(task);
     let starting = spawn(Box::pin(inquiries.clone().answer_starting(reactor.clone())));
     // While a replica waits to join a cluster, it must notice new certificates, too.
     let keep_current = |tls| spawn(Box::pin(tls::keep_current(tls, reactor.clone())));
     let keeping_current = settings.tls.clone().map(keep_current);
-    let mut killed = pin!(killed);
     let joining = joining::complete(settings, &inquiries);
     let Some(settings) = unless_interrupted(killed.as_mut(), stop_request.wait(), joining).await else {
-        return Ok(());
+        return Ok(None);
     };
     let mut settings = settings?;
     // If the replica is told to stop during its recovery, it soon gives the recovery up. The next start
@@ -357,8 +374,9 @@ async fn serve(
         stop_request.wait().await;
         reactor.sleep(recovery_timeout(&settings)).await;
     };
-    let Some(opened) = unless_interrupted(killed.as_mut(), stopped, recover(&settings)).await else {
-        return Ok(());
+    let recovering = recover(&settings, higher_origin);
+    let Some(opened) = unless_interrupted(killed.as_mut(), stopped, recovering).await else {
+        return Ok(None);
     };
     let (opened, contact, election_seed, warnings) = opened?;
     settings.node.election_seed = election_seed;
@@ -367,6 +385,8 @@ async fn serve(
         settings.checkpoint_bytes_per_second == checkpoint::DEFAULT_BYTES_PER_SECOND;
     members::adopt_stored_members(&mut settings, &opened.state);
     listeners.need_peers(settings.node.nodes.len() > 1)?;
+    let may_start_again = opened.state.identity.origin.is_some() && !opened.state.identity.formed;
+    let spare_listeners = may_start_again.then(|| listeners.duplicate()).transpose()?;
     let lock = opened.lock.location();
     let pulse = inquiries.pulse.clone();
     let event_loop = start_event_loop(
@@ -381,7 +401,7 @@ async fn serve(
     event_loop.guard.unfinished_bytes_max.set(unfinished_bytes_max);
     starting.cancel().await;
     if event_loop.exposes_users() {
-        return shut_down(&event_loop, Vec::new(), EndReason::UsersWithoutTls).await;
+        return shut_down(&event_loop, Vec::new(), EndReason::UsersWithoutTls).await.map(|()| None);
     }
     let mut tasks = start_tasks(&spawner, &settings, &event_loop, listeners, keeping_current, inquiries);
     tasks.push(spawn(Box::pin(event_loop::contact::keep_recording(event_loop.clone(), contact))));
@@ -393,12 +413,19 @@ async fn serve(
     // After a panic, too, the node has to end its threads before it unlocks its directory.
     let ending =
         thread_group::reporting_task(Box::pin(wait_for_end(&event_loop, &stop_request, iterations, gone)));
-    let killed = async {
-        killed.await;
+    let killing = async {
+        killed.as_mut().await;
         EndReason::Killed
     };
-    let reason = future::or(killed, ending).await;
-    shut_down(&event_loop, tasks, reason).await
+    let reason = future::or(killing, ending).await;
+    extended.server.started = || {};
+    let next = spare_listeners.and_then(|listeners| match reason {
+        EndReason::HigherOrigin(index) => {
+            Some(Start { settings: extended, listeners, killed, higher_origin: Some(index) })
+        }
+        _ => None,
+    });
+    shut_down(&event_loop, tasks, reason).await.map(|()| next)
 }
 
 /// Starts the background tasks, such as those that accept connections. Returns them in the order in which
@@ -454,7 +481,23 @@ async fn wait_for_end(
     };
     let failed = async { EndReason::Failed(iterations.await) };
     let gone = async { EndReason::Failed(gone.await) };
-    future::or(failed, future::or(gone, stop)).await
+    let must_rise = async { EndReason::HigherOrigin(wait_for_higher_origin(event_loop).await) };
+    future::or(failed, future::or(gone, future::or(stop, must_rise))).await
+}
+
+/// Waits until this restored replica must raise its origin, which may be never.
+async fn wait_for_higher_origin(event_loop: &EventLoop) -> Index {
+    while !event_loop.awaited().is_empty() {
+        if let Some(index) = event_loop.higher_origin() {
+            tracing::info!(
+                index,
+                "the restored nodes have agreed on their first index: loading the data again"
+            );
+            return index;
+        }
+        event_loop.reactor.sleep(ORIGIN_CHECK_INTERVAL).await;
+    }
+    future::pending().await
 }
 
 /// Ends the tasks, and then the event loop.
@@ -468,7 +511,7 @@ async fn shut_down(
         task.cancel().await;
     }
     match reason {
-        EndReason::Stopped => Ok(event_loop.stop()?),
+        EndReason::Stopped | EndReason::HigherOrigin(_) => Ok(event_loop.stop()?),
         EndReason::UsersWithoutTls => {
             event_loop.stop()?;
             Err(ServerError::UsersWithoutTls)
@@ -568,12 +611,18 @@ fn recovery_timeout(settings: &ServerSettings) -> Duration {
 
 /// Recovers the node from its directory in another thread, and draws a seed for its election timeouts. Also
 /// returns what is wrong with the machine, one warning a line.
-async fn recover(settings: &ServerSettings) -> Result<(Opened, ContactFile, u64, String), ServerError> {
+async fn recover(
+    settings: &ServerSettings,
+    higher_origin: Option<Index>,
+) -> Result<(Opened, ContactFile, u64, String), ServerError> {
     let fresh = directory::random_incarnation().map_err(ServerError::Random)?;
     let seed = directory::random_incarnation().map_err(ServerError::Random)?;
     let ServerSettings { identity, data, boot, disk, segment_bytes, node, .. } = settings.clone();
     let log = LogSettings { segment_bytes, ..LogSettings::default() };
     let open = move || {
+        if let Some(index) = higher_origin {
+            node::raise_origin(&disk, &data, &identity, fresh, boot, index)?;
+        }
         let caveats = machine::caveats(&data, identity.durability);
         caveats.iter().for_each(|caveat| tracing::warn!("{caveat}"));
         let contact = ContactFile::open(disk.clone(), &data);

@@ -26,6 +26,7 @@ mod memory;
 mod network;
 mod nohup;
 mod offline;
+mod origins;
 mod recover;
 mod replica_links;
 mod restore_checks;

@@ -560,19 +560,18 @@ fn three_nodes_restored_from_a_running_nodes_backup_have_every_write_acknowledge
     assert!(before > 0);
 
     let mut restored = Restored::new();
-    let mut hashes = Vec::new();
+    let mut states = Vec::new();
     for node in 1..=3 {
         let output = restored.restore(node, &directory.path().join("copy"));
         assert_prints(&output, 0, &["are known to have been committed", "restore every other node"]);
-        let checkpoint = files(&restored.data(node), "checkpoint", ".ckpt").pop().unwrap();
-        hashes.push(fs::read(checkpoint).unwrap());
+        states.push(stdout(&output).lines().find(|line| line.starts_with("  state ")).unwrap().to_owned());
         assert_prints(
             &run(&format!("check {}", restored.data(node).display()), directory.path()),
             0,
             &["origin", "not formed yet"],
         );
     }
-    assert!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "replicas begin with different bytes");
+    assert!(states.windows(2).all(|pair| pair[0] == pair[1]), "{states:?}");
 
     restored.start();
     restored.cluster.wait_ready();

@@ -10,6 +10,11 @@
 //! from the others, and does not vote until an entry in the log admits it (R27). So a node whose disk was
 //! emptied cannot vote twice in a term. If the cluster was restored, the replica takes its origin, too.
 //!
+//! Each restore chooses the index of its origin by itself, so that index is only a **proposal**. Restored nodes with
+//! different proposals accept each other's connections, but do not count as met. Once a node has heard all others, it
+//! [raises](crate::node::raise_origin) its origin to the highest proposal, and connects again. The hashes are then equal,
+//! unless the states differ. A node that has stored the members keeps its origin, and no other node adopts it.
+//!
 //! While one incarnation of a node is connected, another one is refused unless it is the voting member. So a
 //! process that is started by mistake with the number of a running node does not disturb that node.
 //! A machine that has vanished counts as connected until its connections time out, after 20 s.
@@ -20,10 +25,13 @@
 use std::collections::BTreeMap;
 
 use quorate_protocol::handshake::{HelloRefusal, NodeAddress, Origin, ReplicaIdentity};
-use quorate_protocol::{ClusterId, Incarnation, Leadership, NodeId, NodeSet};
+use quorate_protocol::{ClusterId, Incarnation, Index, Leadership, NodeId, NodeSet};
 
 use crate::directory::Identity;
 use crate::mutant::{Mutant, is_on};
+
+/// No restore proposes a higher index, and a cluster that began there could run out of indexes.
+const PROPOSAL_MAX: Index = 1 << 62;
 
 /// What a node knows about the replicas with which it forms a cluster.
 #[derive(Debug)]
@@ -34,6 +42,8 @@ pub(crate) struct Formation {
     /// The duration of a leader's lease in milliseconds; 0 if there are no leases.
     lease_ms: u32,
     met: BTreeMap<NodeId, Incarnation>,
+    /// The index of the origin that each other restored node has last proposed.
+    proposals: BTreeMap<NodeId, Index>,
     /// The nodes that have stored the same list of members as this node. They include this node itself, once
     /// it has stored the list.
     stored: NodeSet,
@@ -47,6 +57,7 @@ impl Formation {
         let own = identity.node;
         let mut formation = Self {
             met: [(own, identity.incarnation)].into(),
+            proposals: BTreeMap::new(),
             stored: identity.cluster_id().map(|_| own).into_iter().collect(),
             addresses: [(own, advertise.clone())].into(),
             nodes,
@@ -106,6 +117,17 @@ impl Formation {
         self.nodes.iter().filter(|node| !is_here(node)).collect()
     }
 
+    /// The highest proposal, if it is above this node's own. Waits for all proposals, so that the origin rises only once.
+    pub(crate) fn higher_origin(&self) -> Option<Index> {
+        let own = proposal(&self.introduction())?;
+        let highest = *self.proposals.values().max()?;
+        (self.proposals.len() + 1 == self.nodes.len() && highest > own).then_some(highest)
+    }
+
+    pub(crate) fn may_be_raising_origin(&self, node: NodeId) -> bool {
+        !self.is_formed() && self.proposals.contains_key(&node)
+    }
+
     /// The addresses at which clients reach this node and the replicas that it has met.
     pub(super) fn node_addresses(&self) -> Vec<NodeAddress> {
         let known = self.addresses.iter().filter(|(_, address)| !address.is_empty());
@@ -144,7 +166,11 @@ impl Formation {
             let newcomer = peer.advertise.clone();
             return Err(HelloRefusal::NodeTaken { node: peer.node, incumbent, newcomer });
         }
-        self.met.insert(peer.node, peer.incarnation);
+        self.proposals.extend(proposal(peer).map(|index| (peer.node, index)));
+        match proposes_other_index(&self.identity, peer) {
+            true => self.met.remove(&peer.node),
+            false => self.met.insert(peer.node, peer.incarnation),
+        };
         self.addresses.insert(peer.node, peer.advertise.clone());
         let concluded = joined.is_some() || self.conclude();
         if let Some(joined) = joined {
@@ -279,7 +305,7 @@ impl Formation {
         }
         // An empty directory takes the origin of a cluster that has formed, and gets the data from its leader.
         let takes_ours = own.formed && peer.origin.is_none() && peer.founders.is_empty();
-        if own.origin != peer.origin && !takes_ours {
+        if own.origin != peer.origin && !takes_ours && !proposes_other_index(own, peer) {
             let advice =
                 advice_on_origins([(node, own.formed, own.origin), (other, peer.formed, peer.origin)]);
             return differs("origin", describe_origin(own.origin), describe_origin(peer.origin), &advice);
@@ -301,27 +327,45 @@ impl Formation {
     }
 }
 
+/// The index of a restored node's origin, as long as that can still rise.
+fn proposal(node: &ReplicaIdentity) -> Option<Index> {
+    let index = node.origin?.index;
+    (!node.formed && node.founders.is_empty() && index <= PROPOSAL_MAX).then_some(index)
+}
+
+/// Whether both origins can still rise, and one of them has to. Until then, their hashes cannot be compared.
+fn proposes_other_index(own: &Identity, peer: &ReplicaIdentity) -> bool {
+    own.members.is_empty() && own.origin.zip(proposal(peer)).is_some_and(|(own, index)| own.index != index)
+}
+
 /// Says what to do about two nodes that began with different data. Each is given with whether its cluster has
-/// formed. The advice gives up only a directory that has never taken a write, or holds the older backup.
+/// formed. The advice gives up only a directory that has never taken a write, or was restored earlier.
 fn advice_on_origins(mut nodes: [(NodeId, bool, Option<Origin>); 2]) -> String {
     nodes.sort_by_key(|(node, formed, origin)| (*formed, origin.map(|origin| origin.index), *node));
-    let [(node, ..), (kept, has_formed, _)] = nodes;
-    match has_formed {
-        true => format!(
+    let [(node, _, origin), (kept, has_formed, _)] = nodes;
+    match (has_formed, origin) {
+        (true, _) => format!(
             "node {kept} may have writes that no backup has, so keep its data. Start node {node} with its \
              earlier data directory, or with --join and an empty one. If no leader can be elected then, \
              restore a new backup of the node with the newest data"
         ),
-        false => format!("to form a new cluster, restore node {node} from the same backup as node {kept}"),
+        (false, None) => {
+            format!("to form a new cluster, restore node {node} from the same backup as node {kept}")
+        }
+        (false, Some(_)) => {
+            "to form a new cluster, restore all nodes again, from the same backup, with the same \
+                             release and the same --before and --without-users"
+                .into()
+        }
     }
 }
 
-/// Describes the backup from which a cluster was restored. The hash is written in full, so that different
-/// backups never look the same.
+/// Describes the state with which a restored cluster begins. The hash is written in full, so that different
+/// states never look the same.
 fn describe_origin(origin: Option<Origin>) -> String {
     let Some(Origin { index, hash }) = origin else { return "none".into() };
     let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("a backup (entry {index}, hash {hash})")
+    format!("restored data (index {index}, hash {hash})")
 }
 
 #[cfg(test)]
@@ -411,10 +455,13 @@ mod tests {
             formation
         };
         let mut first = restored(1, origin(130, 0));
-        for other in [None, origin(131, 0), origin(130, 1)] {
+        for other in [None, origin(Index::MAX, 0), origin(130, 1)] {
             let refusal = first.meet(&restored(2, other).introduction(), true).unwrap_err();
             assert!(matches!(refusal, HelloRefusal::OtherSettings(_)), "{refusal}");
-            assert!(refusal.to_string().contains("origin is a backup (entry 130, hash 0707"), "{refusal}");
+            assert!(
+                refusal.to_string().contains("origin is restored data (index 130, hash 0707"),
+                "{refusal}"
+            );
         }
         let mut all = [first, restored(2, origin(130, 0)), restored(3, origin(130, 0))];
         mingle(&mut all);
@@ -424,7 +471,7 @@ mod tests {
         assert_ne!(all[0].identity().cluster_id(), unrestored.cluster_id());
     }
 
-    /// A node whose directory was restored from the backup that ends with this entry.
+    /// A node whose directory was restored at this index.
     fn restored(id: u8, incarnation: u64, index: u64) -> Formation {
         let mut formation = formation(id, incarnation);
         formation.identity.origin = Some(Origin { index, hash: [7; 32] });
@@ -435,6 +482,39 @@ mod tests {
         let mut all = [1, 2, 3].map(make);
         mingle(&mut all);
         all
+    }
+
+    #[test]
+    fn restored_nodes_form_a_cluster_at_the_highest_index_once_each_has_heard_all_others() {
+        let mut all = [restored(1, 11, 130), restored(2, 22, 150), restored(3, 33, 140)];
+        mingle(&mut all[..2]);
+        assert_eq!(all[0].higher_origin(), None);
+        mingle(&mut all);
+        assert_eq!(all.each_ref().map(Formation::higher_origin), [Some(150), None, Some(150)]);
+        assert!(all.iter().all(|formation| formation.identity().members.is_empty()));
+        (all[0], all[2]) = (restored(1, 11, 150), restored(3, 33, 150));
+        mingle(&mut all);
+        assert!(all.iter().all(|formation| formation.is_formed() && formation.higher_origin().is_none()));
+    }
+
+    #[test]
+    fn a_node_that_is_restored_again_no_longer_counts_as_met() {
+        let mut first = restored(1, 11, 130);
+        for peer in [restored(2, 22, 130), restored(2, 99, 140), restored(3, 33, 130)] {
+            assert_eq!(first.meet(&peer.introduction(), true), Ok(false));
+        }
+        assert_eq!(first.higher_origin(), Some(140));
+    }
+
+    #[test]
+    fn no_origin_rises_to_or_in_a_cluster_that_has_formed() {
+        for index in [120, 140] {
+            let [mut first, second, _] = formed(|id| restored(id, id.into(), 130));
+            let mut again = restored(3, 99, index);
+            assert!(first.meet(&again.introduction(), true).is_err());
+            assert!([&first, &second].iter().all(|peer| again.meet(&peer.introduction(), true).is_err()));
+            assert_eq!((first.higher_origin(), again.higher_origin()), (None, None));
+        }
     }
 
     #[test]

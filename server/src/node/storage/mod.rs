@@ -34,7 +34,7 @@ use space::Space;
 pub(super) use checkpoints::Checkpoints;
 pub(crate) use checkpoints::{CheckpointInterval, members_at};
 pub(super) use checksum::{Checksum, Samples};
-pub(crate) use recovery::{Evidence, can_be_repaired, must_have_log, must_reach_checkpoint};
+pub(crate) use recovery::{Evidence, can_be_repaired, must_have_log, must_reach_checkpoint, raise_origin};
 pub use recovery::{Opened, RecoveryError, State, open};
 pub(crate) use space::data_bytes_max;
 pub(super) use transfers::loading;

@@ -13,6 +13,7 @@
 //! - `base`: loads the checkpoint from which the node starts.
 //! - `expected_log`: what the log must contain.
 //! - `log_opener`: opens the log so that it continues the checkpoint.
+//! - `origin`: raises the index at which a restored directory begins.
 //! - `replay`: reads the log back into memory.
 //! - `report` and `error`: what the operator is told.
 
@@ -20,6 +21,7 @@ mod base;
 mod error;
 mod expected_log;
 mod log_opener;
+mod origin;
 mod replay;
 mod report;
 
@@ -49,6 +51,7 @@ use replay::Replay;
 
 pub use error::RecoveryError;
 pub(crate) use expected_log::{Evidence, can_be_repaired, must_have_log, must_reach_checkpoint};
+pub(crate) use origin::raise_origin;
 
 /// An open data directory.
 pub struct Opened {
@@ -179,6 +182,7 @@ impl Start<'_> {
         let began = Instant::now();
         let directory = self.open_directory()?;
         report::damaged_vote(&directory);
+        origin::finish_rise(self.disk, &directory, self.log)?;
 
         let (base, mut store) = Base::load(disk, &directory)?;
         store.keep_history(self.node.watch_history_bytes);
