@@ -622,7 +622,8 @@ fn a_running_client_does_not_enter_a_restored_cluster_through_a_node_that_waits_
     smol::block_on(running.set("key", "old")).unwrap();
     nodes.stop();
     assert_prints(&run(&format!("backup {} copy", nodes.data(1).display()), backup.path()), 0, &[]);
-    for node in 1..=3 {
+    // Node 1 gets the highest origin, so it keeps its connections while the cluster forms.
+    for node in [3, 2, 1] {
         fs::remove_dir_all(nodes.data(node)).unwrap();
         assert_prints(&nodes.restore(node, &backup.path().join("copy")), 0, &[]);
     }

@@ -50,11 +50,9 @@ fn a_tar_file_is_the_same_backup_as_a_file_through_a_pipe_unpacked_and_packed_ag
         assert!(shell(path, 0, &format!("{form} | tool check -")).contains("nothing is wrong"));
         assert!(shell(path, 0, &format!("{form} >file; tool export file")).contains("key\tsaved\n"));
     }
-    shell(
-        path,
-        0,
-        "tool restore backup --data a && cat backup.tar | tool restore - --data b && diff -r {a,b}/checkpoint",
-    );
+    shell(path, 0, "tool restore backup --data a && cat backup.tar | tool restore - --data b");
+    // The header and the footer of a checkpoint have its index, which each restore chooses.
+    shell(path, 0, "blocks() { tail -c +49 $1/checkpoint/* | head -c -76; }; cmp <(blocks a) <(blocks b)");
     assert!(shell(path, 1, "tool backup data - >/dev/full").contains("incomplete"));
 }
 
