@@ -121,10 +121,15 @@ pub(crate) fn was_restored_from(disk: &dyn Disk, data: &Path, last: Index) -> bo
     let directory = checkpoints_of(data);
     let mut newest_first = checkpoint::list(disk, &directory).unwrap_or_default().into_iter().rev();
     let terms = newest_first.find_map(|index| checkpoint::read_terms(disk, &directory, index).ok());
-    match terms.unwrap_or_default().into_iter().rfind(|(first, _)| *first <= origin.index) {
-        Some((first_skipped, term)) if term.is_multiple_of(TERMS_PER_GENERATION) => first_skipped == last + 1,
+    restored_entry(&terms.unwrap_or_default(), origin.index) == last
+}
+
+/// The last entry of the state from which a cluster was restored. `terms` are from any of its checkpoints.
+pub(super) fn restored_entry(terms: &[(Index, Term)], origin: Index) -> Index {
+    match terms.iter().rfind(|(first, _)| *first <= origin) {
+        Some((first_skipped, term)) if term.is_multiple_of(TERMS_PER_GENERATION) => first_skipped - 1,
         // Up to release 0.1.7, a restore skipped nothing.
-        _ => origin.index == last,
+        _ => origin,
     }
 }
 

@@ -18,9 +18,10 @@ use std::path::{Path, PathBuf};
 
 use quorate_protocol::shard::ShardId;
 use quorate_protocol::user::User;
-use quorate_protocol::{ClusterId, Index, Term};
+use quorate_protocol::{ClusterId, Index};
 
 use super::archive::Later;
+use super::origin::restored_entry;
 use super::text::named_time;
 use super::{Manifest, OfflineError, checkpoints_of, log_of};
 use crate::checkpoint;
@@ -30,9 +31,6 @@ use crate::store::Shard;
 use outline::{Outline, Position};
 
 pub(crate) use access::Regained;
-
-/// The indexes that a restore skips have a term that is a multiple of this.
-const TERMS_PER_GENERATION: Term = 1_000_000;
 
 type Users = BTreeMap<String, User>;
 
@@ -234,11 +232,7 @@ fn origin_of(identity: &Identity) -> Index {
 fn initial_users(disk: &dyn Disk, directory: &Path, origin: Index, last: Index) -> Option<Users> {
     let checkpoints = checkpoints_of(directory);
     let (header, _) = checkpoint::verify(disk, &checkpoint::path(&checkpoints, origin), origin).ok()?;
-    let restored = match header.terms.last() {
-        Some(&(first_skipped, term)) if term.is_multiple_of(TERMS_PER_GENERATION) => first_skipped - 1,
-        _ => origin,
-    };
-    if restored >= last {
+    if restored_entry(&header.terms, origin) >= last {
         return None;
     }
     Some(Outline::of_checkpoint(disk, &checkpoints, origin)?.users())
