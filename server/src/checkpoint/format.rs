@@ -59,9 +59,12 @@ const TERM_BYTES: usize = 16;
 const MEMBER_BYTES: usize = 9;
 const TERMS_PER_BLOCK: usize = 4096;
 
+/// The most that a record has beside its key and value.
+pub(crate) const RECORD_OVERHEAD_BYTES: usize = RECORD_HEADER_BYTES + ATTRIBUTES_BYTES;
+
 /// About the size that a checkpoint of the store would have, if all its keys had a TTL.
 pub(crate) fn expected_bytes(store: &Store) -> u64 {
-    let records = store.keys() * (RECORD_HEADER_BYTES + ATTRIBUTES_BYTES) as u64;
+    let records = store.keys() * RECORD_OVERHEAD_BYTES as u64;
     let sessions =
         store.sessions() * SESSION_HEADER_BYTES as u64 + store.session_results() * RESULT_BYTES as u64;
     store.bytes() + records + sessions

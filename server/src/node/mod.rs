@@ -77,7 +77,7 @@ pub use operation::Request;
 pub(crate) use running::Backlog;
 pub use settings::NodeSettings;
 pub(crate) use storage::{
-    CheckpointInterval, Evidence, can_be_repaired, data_bytes_max, members_at, must_have_log,
+    CheckpointInterval, DiskNeeds, Evidence, can_be_repaired, data_bytes_max, members_at, must_have_log,
     must_reach_checkpoint, raise_origin,
 };
 pub use storage::{Opened, RecoveryError, State, open};

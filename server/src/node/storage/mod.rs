@@ -36,7 +36,7 @@ pub(crate) use checkpoints::{CheckpointInterval, members_at};
 pub(super) use checksum::{Checksum, Samples};
 pub(crate) use recovery::{Evidence, can_be_repaired, must_have_log, must_reach_checkpoint, raise_origin};
 pub use recovery::{Opened, RecoveryError, State, open};
-pub(crate) use space::data_bytes_max;
+pub(crate) use space::{DiskNeeds, data_bytes_max};
 pub(super) use transfers::loading;
 
 /// The store, and what the node knows about its files.

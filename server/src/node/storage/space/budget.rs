@@ -31,6 +31,26 @@ pub(crate) fn data_bytes_max(usable: u64) -> u64 {
     usable.saturating_sub(2 * MARGIN_BYTES) / 9 * 4
 }
 
+/// The usable space with which a node stays within each of these limits, for programs that share its disk.
+pub(crate) struct DiskNeeds {
+    pub(crate) planned: u64,
+    pub(crate) not_low: u64,
+    pub(crate) writable: u64,
+}
+
+impl DiskNeeds {
+    /// `kept` is the newest checkpoint and the log after it, which only another checkpoint can free.
+    pub(crate) fn of(data: u64, kept: u64) -> Self {
+        let for_growth = data.div_ceil(4) * 9 + 2 * MARGIN_BYTES;
+        let for_checkpoint = kept + data + CHECKPOINT_OVERHEAD_BYTES + MARGIN_BYTES;
+        Self {
+            planned: needed_bytes(data),
+            not_low: 3 * data + LOW_BYTES,
+            writable: for_growth.max(for_checkpoint),
+        }
+    }
+}
+
 /// What a disk lacks if it has room for `limit` bytes of data. Refusals and all reports follow from this.
 pub(super) fn lack(data: u64, limit: Option<u64>) -> Lack {
     match limit {
@@ -157,6 +177,20 @@ mod tests {
             let usable = 7 * data + (512 << 20);
             let due = Budget { usable, log: 2 * between, covered: between, freeable: between, ..files };
             assert!(!due.is_short() && !due.skips_regular(), "{due:?}");
+        }
+    }
+
+    #[test]
+    fn the_needs_that_other_programs_respect_are_the_limits_of_the_budget() {
+        for (data, log) in [(1, 0), (5 << 20, 40 << 20), (64 << 30, 1 << 30)] {
+            let needs = DiskNeeds::of(data, data + log);
+            let with = |usable| Budget { usable, newest: data, data, log, ..Budget::default() };
+            assert!(!with(needs.not_low).is_low() && with(needs.not_low - 1).is_low());
+            assert_eq!(lack(data, Some(with(needs.writable).data_bytes_max())), Lack::Nothing);
+            assert_ne!(
+                lack(data, Some(with(needs.writable - MARGIN_BYTES - 1).data_bytes_max())),
+                Lack::Nothing
+            );
         }
     }
 

@@ -32,7 +32,7 @@ use crate::store::Growth;
 use crate::store::stored::ATTRIBUTES_BYTES;
 use budget::{AMPLE_BYTES, Budget, low_from, needed_bytes};
 
-pub(crate) use budget::data_bytes_max;
+pub(crate) use budget::{DiskNeeds, data_bytes_max};
 
 const MEASURE_EVERY: Time = Time::from_secs(1);
 
