@@ -116,6 +116,10 @@ impl<H: Hook> Disk for H {
         self.inner().free_bytes(directory)
     }
 
+    fn shares_space(&self, first: &Path, second: &Path) -> bool {
+        self.inner().shares_space(first, second)
+    }
+
     fn sync_directory(&self, path: &Path) -> io::Result<()> {
         let sync = || if H::SYNCS { self.inner().sync_directory(path) } else { Ok(()) };
         self.around(Call::SyncDirectory, path, sync)

@@ -24,6 +24,7 @@ pub(crate) mod bounded;
 mod cut;
 mod delayed;
 mod hook;
+mod pool;
 mod real;
 #[cfg(test)]
 pub(crate) mod simulated;
@@ -111,6 +112,11 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// The bytes that are free for this directory, as `df` shows them. Returns an error if this disk does not know.
     fn free_bytes(&self, _directory: &Path) -> io::Result<u64> {
         Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Whether files in one of these directories take space from the other. False if this disk does not know.
+    fn shares_space(&self, _first: &Path, _second: &Path) -> bool {
+        false
     }
 }
 

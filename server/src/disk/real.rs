@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{FallocateFlags, FlockOperation, fallocate, flock};
 use rustix::io::{Errno, pread, pwrite, retry_on_intr};
 
-use super::{Disk, DiskFile, FileId, is_shortage};
+use super::{Disk, DiskFile, FileId, is_shortage, pool};
 
 /// The maximum time for which the sync of a directory waits for a free file descriptor.
 const DESCRIPTOR_PATIENCE: Duration = Duration::from_secs(5);
@@ -52,7 +52,11 @@ impl Disk for RealDisk {
     }
 
     fn remove_directory(&self, path: &Path) -> io::Result<()> {
-        change_name(|| fs::remove_dir_all(path))
+        change_name(|| fs::remove_dir_all(path))?;
+        // After a failure, the space only comes later.
+        #[cfg(target_os = "linux")]
+        let _ = path.parent().map(pool::release_space);
+        Ok(())
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
@@ -96,6 +100,10 @@ impl Disk for RealDisk {
             statistics if statistics.f_blocks == 0 => Err(io::ErrorKind::Unsupported.into()),
             statistics => Ok(statistics.f_bavail.saturating_mul(statistics.f_frsize)),
         }
+    }
+
+    fn shares_space(&self, first: &Path, second: &Path) -> bool {
+        pool::is_shared(first, second).unwrap_or(false)
     }
 }
 

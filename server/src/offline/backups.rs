@@ -29,7 +29,7 @@ use tracing::warn;
 
 use super::text::{named_time, time_name};
 use super::{
-    Backup, Doubt, Manifest, OfflineError, Original, check, checkpoints_of, list_existing, log_of,
+    Backup, Doubt, Manifest, OfflineError, Original, Room, check, checkpoints_of, list_existing, log_of,
     refuse_inside, wrong_use,
 };
 use crate::checkpoint;
@@ -63,7 +63,7 @@ pub(super) struct Finished {
     /// Whether all its files exist in full length. This may not be so if the backup was copied here from
     /// another place.
     is_complete: bool,
-    is_extra: bool,
+    pub(super) is_extra: bool,
 }
 
 /// A backup that is checked, but does not have its final name yet.
@@ -76,6 +76,11 @@ pub(super) struct Unnamed {
 }
 
 impl Finished {
+    /// The size without the later entries.
+    pub(super) fn bytes(&self) -> u64 {
+        self.manifest.log_bytes + self.manifest.checkpoint.map_or(0, |checkpoint| checkpoint.bytes)
+    }
+
     fn is_doubtful(&self) -> bool {
         self.name.ends_with(DOUBTFUL_SUFFIX)
     }
@@ -131,7 +136,7 @@ impl Backups {
     /// oldest ones, so that `keep` remain. Returns the name of the new backup. After an error, nothing of the
     /// new backup is left.
     pub(crate) fn add(&self, from: &Path, keep: usize, now: u64) -> Result<(String, Backup), OfflineError> {
-        self.finish(self.copy_and_check(from, now), keep)
+        Room::new(self, from).make_backup(|| self.finish(self.copy_and_check(from, now), keep))
     }
 
     /// The second half of [`add`](Self::add), which also cleans up after a failure of the first.
@@ -171,6 +176,28 @@ impl Backups {
                 && node.as_ref().is_none_or(|node| backup.is_of_cluster(node))
         });
         backups
+    }
+
+    /// The backups of other clusters than the one that `from` belongs to. A node that has not joined its cluster yet
+    /// cannot tell which those are.
+    pub(super) fn former(&self, from: &Path) -> Vec<Finished> {
+        let Ok(node) = Identity::load(&*self.disk, from).map(Identity::into_formed) else {
+            return Vec::new();
+        };
+        let mut backups = self.finished().unwrap_or_default();
+        backups.retain(|backup| node.cluster_id().is_some() && !backup.is_of_cluster(&node));
+        backups
+    }
+
+    /// The names of all backups, oldest first, even of those without a manifest.
+    pub(super) fn names(&self) -> Vec<String> {
+        let mut names = self.disk.list(&self.directory).unwrap_or_default();
+        names.retain(|name| time_of(name).is_some());
+        names
+    }
+
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {

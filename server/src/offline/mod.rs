@@ -4,6 +4,7 @@
 //! - [`dump`]: prints entries, batches, and the records of checkpoints.
 //! - [`backup()`]: copies the newest checkpoint and the log after it, while the node may be running.
 //! - `Backups`: makes one backup after another in a directory, and removes old ones.
+//! - `Room`: divides a disk between a node, its backups, and their later entries.
 //! - [`restore()`]: creates a data directory from a backup, for a node of a new cluster.
 //! - [`Survivor`]: makes a new cluster of one node from the only copy that is left of a cluster.
 //! - `TarFile`: reads a backup in a tar file. `Replayed`: the keys of a backup at one of its entries.
@@ -52,6 +53,7 @@ mod origin;
 mod recover;
 mod replay;
 mod restore;
+mod room;
 mod tar_file;
 mod text;
 
@@ -87,6 +89,7 @@ pub use recover::{Lacking, Survivor};
 pub(crate) use replay::{Replayed, last_before, refuse_unless_backup};
 pub(crate) use restore::{Changes, Contents, NewCluster};
 pub use restore::{Restored, restore, restore_without_users};
+pub(crate) use room::Room;
 pub(crate) use tar_file::TarFile;
 pub(crate) use text::now;
 pub use text::{bytes as display_bytes, hex, time as display_time};

@@ -127,6 +127,23 @@ fn a_restart_makes_no_backup_before_the_newest_one_is_one_interval_old() {
 }
 
 #[test]
+fn a_schedule_names_the_backups_of_a_former_cluster_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    let notices = ["former", "present"].map(|data| {
+        let mut node = start(&["--listen", "127.0.0.1:0", "--data", data], path, &format!("{data}.log"));
+        assert_serves(&client(node.announced_address()));
+        let arguments = ["backup", data, "backups", "--every", "1s", "--keep", "1"];
+        let mut schedule = start(&arguments, path, &format!("{data}-schedule.log"));
+        wait_for("three backups", || (schedule.log().matches(" is complete: ").count() >= 3).then_some(()));
+        schedule.signal(Signal::TERM);
+        assert_eq!(schedule.wait_end().code(), Some(0), "{}", schedule.log());
+        schedule.log().matches("backups of a former cluster").count()
+    });
+    assert_eq!((notices, backups(path).len()), ([0, 1], 2));
+}
+
+#[test]
 fn a_schedule_for_a_directory_that_does_not_exist_ends_at_once() {
     let directory = tempfile::tempdir().unwrap();
     let mut schedule = start(&SCHEDULE, directory.path(), "schedule.log");
