@@ -100,18 +100,24 @@ impl<'a> Room<'a> {
         // The oldest backup goes only when its successor is complete.
         let scheduled = keep.saturating_sub(regular) as u64 + 1;
         let removable = self.entry_bytes();
-        let left = self.share().left_bytes().saturating_add_unsigned(removable).max(0).cast_unsigned();
-        let fits = |count: u64, size: u64| {
-            let bytes = count.saturating_mul(size);
-            bytes <= left && self.backups.has_room_for(bytes.saturating_sub(removable))
+        let node = self.sharing_node();
+        let for_archive = self.share_beside(node.as_ref()).left_bytes();
+        let fits = |bytes: u64, left: i64| i128::from(bytes) <= i128::from(left) + i128::from(removable);
+        let is_free = |bytes: u64| self.backups.has_room_for(bytes.saturating_sub(removable));
+        let fits_archive = |size: u64| fits(2 * size, for_archive) && is_free(2 * size);
+        // A trial must not take the node's space, not even for a moment.
+        let fits_schedule = |bytes: u64| match &node {
+            Some(node) => fits(bytes, node.left_for_backup(node.growth_max())),
+            None => is_free(bytes),
         };
-        let node = NodeSpace::measure(&self.disk(), self.from);
-        if node.is_some_and(|node| fits(scheduled + 1, node.backup_bytes_max())) {
+        let fits_both = |size: u64| fits_archive(size) && fits_schedule(size.saturating_mul(scheduled + 1));
+        if NodeSpace::measure(&self.disk(), self.from).is_some_and(|node| fits_both(node.backup_bytes_max()))
+        {
             return Ok(true);
         }
         let size = backup_bytes(&self.disk(), self.from)?;
         // If the disk is too small for the schedule in any case, only its next backup counts.
-        Ok(fits(scheduled + 1, size) || fits(2, size) && !fits(scheduled, size))
+        Ok(fits_both(size) || fits_archive(size) && !fits_schedule(size.saturating_mul(scheduled)))
     }
 
     /// Says which backups are of a former cluster, and what they take. `None` if there are none.

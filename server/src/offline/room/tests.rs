@@ -351,3 +351,19 @@ fn an_extra_backup_is_made_only_if_it_leaves_the_room_for_the_schedule() {
     assert_eq!([2, 6].map(|free| allows(free, 1)), [false, true]);
     assert_eq!([2, 6, 10, 14].map(|free| allows(free, 3)), [false, true, false, true]);
 }
+
+#[test]
+fn an_extra_backup_lets_a_full_archive_go_on_beside_the_node() {
+    let mut site = Site::new(true);
+    let old = site.back_up_with_entries();
+    site.inflate(&old, 100 * MIB);
+    site.leave_usable(needs().planned - 80 * MIB);
+    assert!(site.finds_disk_full());
+    // The archive's 64 MiB would hold the schedule's backups, but no other. They need not fit into that.
+    assert!((55..65).all(|keep| site.room().has_room_for_extra_backup(keep).unwrap()));
+    let (new, _) = site.archiver().add_backup(9, StoppedClock.now().as_secs(), true).unwrap();
+    assert_eq!(site.have_entries([&old]), [true], "the entries stay until the new backup has their writes");
+    site.archiver().pass().unwrap();
+    assert_eq!(site.have_entries([&old, &new]), [false, true]);
+    assert!(site.usable() >= needs().planned);
+}
