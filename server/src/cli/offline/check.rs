@@ -104,7 +104,7 @@ fn check_lag(disk: &dyn Disk, path: &Path, lag_max: Duration) -> Result<ExitCode
     };
     let Some(later) = later else {
         let text = format!(
-            "{} has no backup with later entries: run 'backup --every' with --follow\n",
+            "{} has no backup with later entries: run 'backup --every' with --follow, or read its log\n",
             path.display()
         );
         return report(&text, EXIT_FAILURE.into());

@@ -115,6 +115,7 @@ impl<'a> Following<'a> {
             _ if self.state == State::Passed(pass) => {}
             Pass::Done => info!("the committed entries are being copied to the newest backup"),
             Pass::NodeIsCutOff => {
+                let from = self.from.display();
                 warn!("the node on {from} is not up to date with a leader, so the archive falls behind")
             }
             Pass::NodeIsDown => {

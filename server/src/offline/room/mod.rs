@@ -2,9 +2,9 @@
 //!
 //! | who | may take | and then |
 //! |---|---|---|
-//! | a full backup | all, except what the node needs to accept writes | later entries give way, or else it fails |
+//! | a full backup | all, except what the node needs to accept writes | later entries are removed, or else it fails |
 //! | an extra backup | what the archive may, except the room for the backups of the schedule | it is not made |
-//! | later entries | all, except the node's planned space | those of older backups give way, or else the pass fails |
+//! | later entries | all, except the node's planned space | those of older backups are removed, or else the pass fails |
 //!
 //! The node counts only if it shares the disk. `node` measures what it needs, and `share` holds a pass to the rest.
 //!
@@ -199,7 +199,7 @@ impl<'a> Room<'a> {
         self.backups.good(self.from).pop().map(|newest| newest.name)
     }
 
-    /// The names of all backups with later entries, in the order in which they give way.
+    /// The names of all backups with later entries, in the order in which they lose them.
     fn with_entries(&self) -> Vec<String> {
         let mut names = self.backups.names();
         names.retain(|name| has_later_entries(&self.disk(), &self.backups.path(name)));
