@@ -145,10 +145,10 @@ pub(super) fn stretches(backups: &[BackupTimes]) -> Vec<Stretch> {
     for (number, backup) in backups.iter().enumerate() {
         let mut own = Vec::from_iter(backup.stretches.iter().map(|own| Stretch { backup: number, ..*own }));
         if let Some(previous) = all.last()
-            && backups[previous.backup].cluster == backup.cluster
             && own[0].from < previous.end
         {
-            if !is_hand_over(previous, own[0].from) {
+            let is_same_cluster = backups[previous.backup].cluster == backup.cluster;
+            if !is_same_cluster || !is_hand_over(previous, own[0].from) {
                 repeated.push(own[0].from..=previous.end);
             } else if !backups[previous.backup].has_lost(previous) {
                 begin_at(&mut own, previous.end);
@@ -157,10 +157,7 @@ pub(super) fn stretches(backups: &[BackupTimes]) -> Vec<Stretch> {
         repeated.extend_from_slice(&backup.repeated);
         all.extend(own);
     }
-    all.into_iter()
-        .flat_map(|stretch| without_jump(stretch, &repeated))
-        .filter(|own| own.from < own.end)
-        .collect()
+    all.into_iter().map(|stretch| before_jump(stretch, &repeated)).filter(|own| own.from < own.end).collect()
 }
 
 /// Whether the end of a backup overlaps the start of the next one only because of its last pass.
@@ -182,18 +179,18 @@ fn begin_at(stretches: &mut [Stretch], time: u64) {
     }
 }
 
-/// The parts of a stretch before and after the times that the clock has only jumped over.
-fn without_jump(stretch: Stretch, repeated: &[RangeInclusive<u64>]) -> [Stretch; 2] {
+/// The part of a stretch before the times that the clock has only jumped over. The part after them does not count either:
+/// if the jump was the return from a step back, the clock has shown those times before the state was written.
+fn before_jump(stretch: Stretch, repeated: &[RangeInclusive<u64>]) -> Stretch {
     let unseen_from = stretch.from.max(stretch.complete_at) + 1;
     // Nearly all stretches are short, and a faulty clock may have made many steps.
     let repeated = if stretch.end < unseen_from + JUMP_SECONDS_MIN { &[] } else { repeated };
-    let jump = repeated.iter().find_map(|times| {
+    let jumps = repeated.iter().filter_map(|times| {
         let length = times.end() - times.start();
         let from = unseen_from.max(*times.start());
         let end = stretch.end.min(times.end() + 1);
         // The clock has run for a while between the two steps, so they do not cover quite the same times.
-        (end.saturating_sub(from) >= JUMP_SECONDS_MIN.max(length - length / 10)).then_some(from..end)
+        (end.saturating_sub(from) >= JUMP_SECONDS_MIN.max(length - length / 10)).then_some(from)
     });
-    let jump = jump.unwrap_or(stretch.end..stretch.end);
-    [Stretch { end: jump.start, ..stretch }, Stretch { from: jump.end, ..stretch }]
+    Stretch { end: jumps.min().unwrap_or(stretch.end), ..stretch }
 }
