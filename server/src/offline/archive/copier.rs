@@ -7,6 +7,7 @@ use quorate_protocol::{Index, entry};
 
 use super::later::{EntryFile, FILE_BYTES, Later};
 use super::step::{CORRECTION_MAX, Reading};
+use super::timeline::JUMP_SECONDS_MIN;
 use crate::directory::{SharedLock, create_durably, time_behind};
 use crate::disk::Disk;
 use crate::log::LogError;
@@ -167,6 +168,11 @@ impl Copier {
         };
         if reading.time.abs_diff(expected) > CORRECTION_MAX {
             self.later.add_step(disk, rounded_up(expected), rounded_up(reading.time))?;
+        } else if self.reading.is_none()
+            && reading.time.as_secs() > self.later.progress.ends_at + JUMP_SECONDS_MIN
+        {
+            // The pause may turn out to be a jump. A step of no size keeps the times from now on apart from it.
+            self.later.add_step(disk, rounded_up(reading.time) - 1, rounded_up(reading.time))?;
         }
         self.reading = Some(reading);
         Ok(reading)

@@ -24,7 +24,7 @@ use crate::offline::Manifest;
 const CORRECTION_SECONDS_MAX: u64 = CORRECTION_MAX.as_secs() + 1;
 
 /// A shorter jump cannot be told from the usual time between two passes.
-const JUMP_SECONDS_MIN: u64 = 60;
+pub(super) const JUMP_SECONDS_MIN: u64 = 60;
 
 /// How long the last pass of a backup may take, which begins when the next backup is copied.
 const HAND_OVER_SECONDS_MAX: u64 = 120;
