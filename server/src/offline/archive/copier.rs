@@ -7,7 +7,6 @@ use quorate_protocol::{Index, entry};
 
 use super::later::{EntryFile, FILE_BYTES, Later};
 use super::step::{CORRECTION_MAX, Reading};
-use super::timeline::JUMP_SECONDS_MIN;
 use crate::directory::{SharedLock, create_durably, time_behind};
 use crate::disk::Disk;
 use crate::log::LogError;
@@ -161,18 +160,18 @@ impl Copier {
             self.store_progress(disk)?;
         }
         let reading = Reading::of(clock);
+        let ended = Duration::from_secs(self.later.progress.ends_at);
         let expected = match self.reading {
             Some(previous) => previous.time_at(reading.uptime),
             // Any time may have passed since the last process, so only a step back shows.
-            None => reading.time.max(Duration::from_secs(self.later.progress.ends_at)),
+            None => reading.time.max(ended),
         };
+        let now = rounded_up(reading.time);
         if reading.time.abs_diff(expected) > CORRECTION_MAX {
-            self.later.add_step(disk, rounded_up(expected), rounded_up(reading.time))?;
-        } else if self.reading.is_none()
-            && reading.time.as_secs() > self.later.progress.ends_at + JUMP_SECONDS_MIN
-        {
+            self.later.add_step(disk, rounded_up(expected), now)?;
+        } else if self.reading.is_none() && reading.time > ended + INTERRUPTION_MIN {
             // The pause may turn out to be a jump. A step of no size keeps the times from now on apart from it.
-            self.later.add_step(disk, rounded_up(reading.time) - 1, rounded_up(reading.time))?;
+            self.later.add_step(disk, now - 1, now)?;
         }
         self.reading = Some(reading);
         Ok(reading)

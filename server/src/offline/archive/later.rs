@@ -3,7 +3,7 @@
 //! ```text
 //! later/progress                                  how far the entries reach; replaced after each pass
 //! later/<first>-<last>-<since>-<until>.entries    the entries that the node committed between two times
-//! later/<n>-<last>-<complete>-<from>-<to>.step    empty: after the entry `last`, the clock was set
+//! later/<n>-<last>-<complete>-<from>-<to>.step    empty: after the entry `last`, the clock was set, or may have been
 //! ```
 //!
 //! `progress` is a [small file](crate::directory::small_file) with the magic number "QRMPROGR" and version 1. Its

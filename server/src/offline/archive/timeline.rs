@@ -5,7 +5,7 @@
 //! A step forwards leaves a gap. After a step back, a time lies in two stretches.
 //!
 //! A step forwards goes unnoticed if it happens between two processes, as it looks like a pause of the schedule. If the
-//! clock also steps back over the same times, that pause was a jump, and its stretch does not count:
+//! clock also steps back over the same times, that pause was a jump, and its stretch ends before them:
 //!
 //! ```text
 //! readings    10:00:00   10:00:05   11:00:10   11:00:15   10:00:20   10:00:25
@@ -24,7 +24,7 @@ use crate::offline::Manifest;
 const CORRECTION_SECONDS_MAX: u64 = CORRECTION_MAX.as_secs() + 1;
 
 /// A shorter jump cannot be told from the usual time between two passes.
-pub(super) const JUMP_SECONDS_MIN: u64 = 60;
+const JUMP_SECONDS_MIN: u64 = 60;
 
 /// How long the last pass of a backup may take, which begins when the next backup is copied.
 const HAND_OVER_SECONDS_MAX: u64 = 120;

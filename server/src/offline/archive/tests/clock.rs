@@ -100,7 +100,7 @@ fn a_jump_that_a_pass_without_entries_has_seen_freezes_no_time() {
         site.pass().unwrap();
     }
     assert_eq!([10, 25, 40].map(|seconds| index_at(&site, seconds)), [8, 11, 17].map(Ok));
-    assert_eq!(promised(&site), [(0, 19), (10 + MONTH, 10 + MONTH), (20, 40)]);
+    assert_eq!(promised(&site), [(0, 19), (9 + MONTH, 10 + MONTH), (20, 40)]);
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn the_times_that_a_step_forwards_has_skipped_are_a_gap() {
 #[test]
 fn corrections_of_the_clock_and_pauses_of_the_schedule_leave_no_gap() {
     for site in [follow(&[0, -2, 0, 2, 3, 1]), restart_for_each_pass(&[0, -12, 0, 3600, 7200])] {
-        assert_eq!((step_files(&site).len(), promised(&site).len()), (0, 1));
+        assert_eq!(promised(&site).len(), 1);
         assert!((0..=61).all(|seconds| index_at(&site, seconds).is_ok()));
     }
 }
