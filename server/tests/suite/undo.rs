@@ -9,6 +9,11 @@ use smol::block_on;
 use crate::command_line::start;
 use crate::support::{PROGRAM, client, command, wait_for};
 
+/// The number that a delete prints.
+fn index_of(entry: FirstEntry) -> u64 {
+    entry.to_string().strip_prefix("the deletes begin at log entry ").unwrap().parse().unwrap()
+}
+
 #[test]
 fn an_export_before_the_named_entry_has_the_keys_of_all_batches_and_none_that_was_deleted_earlier() {
     let directory = tempfile::tempdir().unwrap();
@@ -20,7 +25,7 @@ fn an_export_before_the_named_entry_has_the_keys_of_all_batches_and_none_that_wa
     block_on(client.set("job/2", "paid")).unwrap();
 
     let first = OnceCell::new();
-    let tell = |entry: FirstEntry| first.set(entry.index).unwrap();
+    let tell = |entry: FirstEntry| first.set(index_of(entry)).unwrap();
     assert_eq!(block_on(Deletion::new(&client).delete(prefix(b"job/").into(), tell)), Ok(1499));
 
     let tool = |line: &str| {
@@ -54,8 +59,10 @@ fn a_schedule_that_follows_archives_the_last_write_of_an_idle_node_and_restores_
 
     block_on(client.set("job/1", "paid")).unwrap();
     let first = OnceCell::new();
-    block_on(Deletion::new(&client).delete(prefix(b"job/").into(), |entry| first.set(entry.index).unwrap()))
-        .unwrap();
+    block_on(
+        Deletion::new(&client).delete(prefix(b"job/").into(), |entry| first.set(index_of(entry)).unwrap()),
+    )
+    .unwrap();
     let delete = first.get().unwrap();
     wait_for("the delete in the archive", || {
         tool("backup data backups --every 1d --once --follow", 0, "being copied");
