@@ -121,8 +121,16 @@ pub(super) fn describe_check(Judgement { checked, doubt, archive }: &Judgement) 
         line(&mut text, "log", format_args!("{entries}; {}, {bytes}", segments_of(segments as u64)));
         line(&mut text, "committed", format_args!("at least to entry {}", log.committed));
     }
-    if let Some(Position { term, index }) = last_entry(checked, archive.as_ref()) {
-        line(&mut text, "last entry", format_args!("{index} of term {term}"));
+    let origin = checked.identity.as_ref().and_then(|identity| identity.origin.as_ref());
+    match last_entry(checked, archive.as_ref()) {
+        // The skipped indexes would make this copy look newer than any other.
+        Some(last) if origin.is_some_and(|origin| last.index <= origin.index) => {
+            line(&mut text, "last entry", "none since the restore")
+        }
+        Some(Position { term, index }) => {
+            line(&mut text, "last entry", format_args!("{index} of term {term}"))
+        }
+        None => {}
     }
     if let Some(archive) = archive {
         describe_coverage(&mut text, archive);

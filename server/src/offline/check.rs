@@ -222,7 +222,8 @@ pub(crate) fn check_and_judge(
     }
     let owner =
         identity.as_ref().map(|identity| Owner { cluster: identity.cluster_id(), origin: identity.origin });
-    let whole = check.check_checkpoints(owner);
+    let is_proposal = identity.as_ref().is_some_and(|own| own.origin.is_some() && own.members.is_empty());
+    let whole = check.check_checkpoints(owner, is_proposal);
     let must_reach = identity.as_ref().is_some_and(|own| check.must_reach_checkpoint(own));
     // A backup has no files for the members, so they are taken from its checkpoint and its log.
     let source = identity.as_ref().filter(|own| is_backup && own.formed);

@@ -7,6 +7,9 @@
 //! *generation*: each restore or takeover in the cluster's history. Its last three digits count these, as that index
 //! is all that a cluster's nodes know of their history.
 //!
+//! A shard's revisions are its indexes plus an offset. A restore takes that back, so what it has grown by counts as used
+//! indexes.
+//!
 //! Each node chooses by itself. The nodes take the highest choice before their cluster forms (R26).
 //!
 //! A packed record has 48 bits for its revision. That is enough for 50 years with 120 generations. Higher revisions
@@ -64,6 +67,11 @@ impl UsedIndexes {
         let base = checkpoint::list(disk, &checkpoints_of(data)).unwrap_or_default().pop().unwrap_or(0);
         let in_log = inspect(disk, &log_of(data), base, true, |_| {}).map_or(0, |log| log.last);
         Self { origin, last: origin.max(base).max(in_log) }
+    }
+
+    /// As if the cluster had this many more entries.
+    pub(super) fn extended(self, count: Index) -> Self {
+        Self { last: self.last + count, ..self }
     }
 
     fn generation(self) -> Index {

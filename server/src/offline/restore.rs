@@ -135,6 +135,8 @@ pub(crate) struct NewCluster {
     /// The indexes that the other backups show.
     others: Vec<UsedIndexes>,
     replaced: Option<PathBuf>,
+    /// By how much the offset of a shard's revisions has grown since the state.
+    offset_growth: Index,
 }
 
 impl NewCluster {
@@ -156,12 +158,25 @@ impl NewCluster {
         // The backup itself may reach further than the state.
         let backups = changes.other_backups.iter().map(PathBuf::as_path).chain([from]);
         let others = backups.filter_map(|backup| UsedIndexes::of_backup(disk, backup)).collect();
-        Ok(Self { state, takeover: changes.takeover, contents, others, replaced: changes.replaced })
+        Ok(Self {
+            state,
+            takeover: changes.takeover,
+            contents,
+            others,
+            replaced: changes.replaced,
+            offset_growth: 0,
+        })
     }
 
     /// The last entry of the state.
     pub(crate) fn last(&self) -> Index {
         self.state.last
+    }
+
+    /// Keeps the new revisions above those of a later state whose shard has this offset.
+    pub(crate) fn stay_above_offset(&mut self, offset: Index) {
+        let Replayed { store, last, .. } = &self.state;
+        self.offset_growth = offset.saturating_sub(store.revision(*last) - last);
     }
 
     /// Fails if the new node would refuse writes beside the old data. Without old data, nothing could make room, and
@@ -194,9 +209,10 @@ impl NewCluster {
         fresh: Incarnation,
         segment_bytes: u64,
     ) -> Result<(Restored, Contents), OfflineError> {
-        let Self { state, takeover, contents, mut others, replaced } = self;
+        let Self { state, takeover, contents, mut others, replaced, offset_growth } = self;
         let manifest = state.manifest.clone();
         others.extend(replaced.map(|data| UsedIndexes::of_directory(&**disk, &data)));
+        let others = Vec::from_iter(others.into_iter().map(|other| other.extended(offset_growth)));
         let now = UNIX_EPOCH.elapsed().unwrap_or_default();
         let origin = next_origin(UsedIndexes::of(&manifest.source, state.last), &others, now);
         create_durably(&**disk, to)?;

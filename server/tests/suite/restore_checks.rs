@@ -12,7 +12,7 @@ use quorate_protocol::request::{Expected, Mutation, SessionSequence, Token, Writ
 use quorate_protocol::shard::{Location, Map, ShardId, Slots, Step, slot_of};
 use quorate_protocol::user::{Right, User, key_of};
 use quorate_protocol::{ClusterId, Incarnation, Index, Term, extension};
-use quorate_server::directory::DataDirectory;
+use quorate_server::directory::{DataDirectory, Identity};
 use quorate_server::disk::RealDisk;
 use quorate_server::log::{Log, LogSettings};
 use quorate_server::store::Store;
@@ -155,7 +155,7 @@ fn start(directory: &TempDir) -> (Server, Client) {
     command.current_dir(directory);
     let mut server = Server::start(command, &directory.path().join("node.log"));
     let builder = Client::builder().servers([server.announced_address().to_string()]).deadline(PATIENCE);
-    (server, builder.token(&token("root", "root")).connect().unwrap())
+    (server, builder.token(token("root", "root")).connect().unwrap())
 }
 
 /// Writes 2 MB, and waits for a checkpoint that has at least 1 MiB of them.
@@ -387,6 +387,22 @@ fn the_backup_of_another_shard_is_refused() {
     assert_says(directory, 1, &restore("two", "new --dry-run"), "lack --shard 2");
     shell(directory, 0, &restore("two", "new"));
     shell(directory, 0, &restore("one", "new"));
+}
+
+#[test]
+fn a_restore_stays_above_the_revisions_that_a_shard_has_reached_by_its_offset() {
+    let directory = &tempdir().unwrap();
+    let mut data = Data::create(directory, "data", 1);
+    data.set("key", "value");
+    shell(directory, 0, "tool backup data backup");
+    let map = Map::new(vec![Location::new(ClusterId([1; 16]), vec!["127.0.0.1:1".into()])]);
+    data.step(Step::Join { shard: 1, map: map.clone(), replaces: true });
+    let index = data.step(Step::Resume { slots: Slots::all(), floor: 1 << 50, map });
+    assert!(data.store.revision(index) > 1 << 50);
+    shell(directory, 0, IN_PLACE);
+    let identity = Identity::load(&RealDisk, &directory.path().join("data")).unwrap();
+    assert!(identity.origin.unwrap().index > data.store.revision(index));
+    assert_says(directory, 0, "tool check data", "last entry  none since the restore");
 }
 
 #[test]

@@ -118,9 +118,11 @@ pub(super) fn run(
     let judged = judge(&input, before).ok();
     let replaced = in_place.then(|| server.data.clone());
     let changes = Changes { without_users, before, replaced, other_backups, takeover: None };
-    let cluster = NewCluster::read(&*input.disk, &input.path, changes)?;
+    let mut cluster = NewCluster::read(&*input.disk, &input.path, changes)?;
     let reached = Reached::find(&input, Some(cluster.last() + 1), wanted)?;
-    if Objections::find(intent, &input, judged.as_ref(), reached.last)?.say() == Weight::Refusal {
+    let comparison = intent.compare(&input, reached.last)?;
+    cluster.stay_above_offset(comparison.offset_max);
+    if Objections::find(intent, &comparison, judged.as_ref(), reached.last).say() == Weight::Refusal {
         return Err(OfflineError::WrongUse("the restore is refused, and nothing was changed".into()));
     }
     // The copy of a pipe makes room for the new checkpoint.
@@ -173,7 +175,8 @@ fn check_only(
         message::say(PROGRAM, describe_reach(&reached, &input.path, backup));
         message::say(PROGRAM, format_args!("that is {}", reached.time));
     }
-    let mut objections = Objections::find(intent, &input, Some(&judgement), reached.last)?;
+    let comparison = intent.compare(&input, reached.last)?;
+    let mut objections = Objections::find(intent, &comparison, Some(&judgement), reached.last);
     objections.check_start(plan, has_all_settings);
     objections.check_disk_space(&judgement.checked, free_bytes);
     let (verdict, code) = match objections.say() {

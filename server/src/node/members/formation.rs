@@ -110,8 +110,10 @@ impl Formation {
     /// The replicas that keep the cluster from forming: this node has not met them, or they have not stored
     /// the members yet. Operators see this list.
     pub(crate) fn missing(&self) -> NodeSet {
+        // No origin rises before all proposals are known, so it is the silent nodes that are missing until then.
+        let lacks_proposals = self.proposals.len() + 1 < self.nodes.len();
         let is_here = |node: &NodeId| match self.identity.members.is_empty() {
-            true => self.met.contains_key(node),
+            true => self.met.contains_key(node) || lacks_proposals && self.proposals.contains_key(node),
             false => self.stored.contains(*node),
         };
         self.nodes.iter().filter(|node| !is_here(node)).collect()
@@ -489,6 +491,7 @@ mod tests {
         let mut all = [restored(1, 11, 130), restored(2, 22, 150), restored(3, 33, 140)];
         mingle(&mut all[..2]);
         assert_eq!(all[0].higher_origin(), None);
+        assert_eq!(Vec::from_iter(all[0].missing().iter().map(NodeId::get)), [3]);
         mingle(&mut all);
         assert_eq!(all.each_ref().map(Formation::higher_origin), [Some(150), None, Some(150)]);
         assert!(all.iter().all(|formation| formation.identity().members.is_empty()));

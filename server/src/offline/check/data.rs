@@ -25,8 +25,13 @@ pub(super) struct LogEnd {
 }
 
 impl Check<'_> {
-    /// Checks every checkpoint, and returns the intact ones, oldest first.
-    pub(super) fn check_checkpoints(&mut self, owner: Option<Owner>) -> Vec<CheckpointInfo> {
+    /// Checks every checkpoint, and returns the intact ones, oldest first. `is_proposal` says that the directory is
+    /// restored, and that its origin can still rise.
+    pub(super) fn check_checkpoints(
+        &mut self,
+        owner: Option<Owner>,
+        is_proposal: bool,
+    ) -> Vec<CheckpointInfo> {
         let directory = checkpoints_of(self.directory);
         let indexes = match checkpoint::list(self.disk, &directory) {
             Ok(indexes) => indexes,
@@ -43,6 +48,9 @@ impl Check<'_> {
             }
             Err(error) => unreachable!("only an I/O error can end the listing of checkpoints: {error}"),
         };
+        let origin = owner.and_then(|owner| owner.origin);
+        let has_origin_and_one_more =
+            indexes.len() == 2 && origin.is_some_and(|origin| indexes.contains(&origin.index));
         let mut whole = Vec::new();
         for index in indexes {
             let path = checkpoint::path(&directory, index);
@@ -62,6 +70,14 @@ impl Check<'_> {
                             is_origin: header.cluster == NO_CLUSTER,
                         });
                     match owner.map(|owner| owner.check(&path, &header, &info)) {
+                        Some(Err(_))
+                            if is_proposal && header.cluster == NO_CLUSTER && has_origin_and_one_more =>
+                        {
+                            self.report_leftover(
+                                &path,
+                                "from an interrupted rise of the restored cluster's first index",
+                            )
+                        }
                         Some(Err(error)) => {
                             let act = "no node starts with this directory (exit code 4): move the file away, or \
                                        use the right directory";

@@ -70,6 +70,8 @@ pub(crate) struct Comparison {
     pub(crate) shard: Option<ShardName>,
     /// The shard in the replaced directory, unless that still waits for its repair and so may be there by mistake.
     pub(crate) replaced_shard: Option<ShardName>,
+    /// The highest offset of a shard's revisions in any state that was read.
+    pub(crate) offset_max: Index,
     /// The backups and directories in which a later state may have been overlooked.
     pub(crate) partly_read: Vec<PathBuf>,
     /// The replaced directory, if it is one of several shards. It need not have a later state.
@@ -94,6 +96,7 @@ impl Comparison {
             later: Vec::new(),
             shard: restored.shard().map(ShardName::of),
             replaced_shard: None,
+            offset_max: 0,
             partly_read: Vec::new(),
             replaced_sharded: None,
         };
@@ -148,6 +151,7 @@ impl Comparison {
         };
         let identity = identity.into_formed();
         let outline = Outline::of_directory(disk, data);
+        self.offset_max = self.offset_max.max(outline.offset());
         self.replaced_shard = outline.shard().filter(|shard| !shard.is_restored()).map(ShardName::of);
         self.replaced_sharded = outline.shard().is_some_and(has_other_shards).then(|| data.to_owned());
         // A node that a restore has left out still has a predecessor, which began at a lower index.
@@ -190,6 +194,7 @@ impl Comparison {
     fn add(&mut self, disk: &dyn Disk, path: &Path, identity: &Identity, outline: &Outline) {
         let cluster = identity.cluster_id();
         let &Outline { exact, last, is_partial, .. } = outline;
+        self.offset_max = self.offset_max.max(outline.offset());
         if is_partial {
             self.partly_read.push(path.to_owned());
         }

@@ -69,6 +69,11 @@ impl Outline {
         self.store.shard()
     }
 
+    /// What a shard adds to an index to make a revision.
+    pub(super) fn offset(&self) -> Index {
+        self.store.revision(self.exact.index) - self.exact.index
+    }
+
     /// The users as of `exact`. As at a node, one whose record cannot be read has no permissions.
     pub(super) fn users(&self) -> Users {
         let records = self.store.scan(&user::USERS_RANGE);

@@ -167,6 +167,8 @@ fn a_node_starts_with_its_old_or_its_new_origin_after_a_power_cut_or_a_kill_at_a
         let kept = [Kept::Nothing, Kept::Everything].into_iter().chain((0..2).map(Kept::Random));
         for images in kept.map(|kept| killed.crashed(kept)).chain([killed.clone()]) {
             let disk = SimDisk::with(images);
+            let checked = check(&disk, data).unwrap();
+            assert!(checked.ok, "step {step}: {:?}", checked.findings);
             let found = start(&shared(&disk), data, KEYS);
             assert!(found == restored.identity || found == raised, "step {step}: {found:?}");
             // The cluster may form now, so a power cut must not change the origin any more.

@@ -39,6 +39,15 @@ pub(super) struct Intent<'a> {
     pub(super) in_place: bool,
 }
 
+impl Intent<'_> {
+    /// Compares the state after the entry `last` of `input` with the later ones.
+    pub(super) fn compare(&self, input: &Input, last: Index) -> Result<Comparison, OfflineError> {
+        let server = &self.plan.server;
+        let replaced = self.in_place.then_some((&*server.disk, &*server.data));
+        Comparison::read(&*input.disk, &input.path, last, replaced)
+    }
+}
+
 pub(super) struct Objections {
     list: Vec<(Weight, String)>,
     /// Whether the new cluster would have users.
@@ -46,17 +55,15 @@ pub(super) struct Objections {
 }
 
 impl Objections {
-    /// The objections to a restore of `input` up to the entry `last`.
+    /// The objections to a restore up to the entry `last`.
     pub(super) fn find(
         intent: Intent<'_>,
-        input: &Input,
+        comparison: &Comparison,
         judgement: Option<&Judgement>,
         last: Index,
-    ) -> Result<Self, OfflineError> {
-        let Intent { plan, users, in_place } = intent;
+    ) -> Self {
+        let Intent { plan, users, .. } = intent;
         let server = &plan.server;
-        let replaced = in_place.then_some((&*server.disk, &*server.data));
-        let comparison = Comparison::read(&*input.disk, &input.path, last, replaced)?;
         let has_users = comparison.has_users() && users != UserChoice::LeaveOut;
         let mut found = Self { list: Vec::new(), has_users };
         if let Some(judgement) = judgement {
@@ -69,13 +76,13 @@ impl Objections {
                 "this backup was restored here before, and another restore undoes all writes since then";
             found.add(Weight::Warning, text);
         }
-        found.list.extend(compare_shards(plan.shard, &comparison));
+        found.list.extend(compare_shards(plan.shard, comparison));
         match users {
-            UserChoice::RefuseRevoked => found.compare_users(&comparison, Weight::Refusal),
-            UserChoice::AcceptRevoked => found.compare_users(&comparison, Weight::Note),
+            UserChoice::RefuseRevoked => found.compare_users(comparison, Weight::Refusal),
+            UserChoice::AcceptRevoked => found.compare_users(comparison, Weight::Note),
             UserChoice::LeaveOut => {}
         }
-        Ok(found)
+        found
     }
 
     /// Adds what would keep the node from starting. Only a dry run asks, as a restore needs just some of the settings.
