@@ -163,9 +163,12 @@ fn last_entry(checked: &Checked, archive: Option<&Coverage>) -> Option<Position>
 
 fn describe_coverage(text: &mut String, Coverage { spans, complete_unix_seconds, .. }: &Coverage) {
     let mut previous_end = None;
-    for &Span { from_unix_seconds, to_unix_seconds, first, last } in spans {
+    for &Span { from_unix_seconds, to_unix_seconds, first, last, begins_cluster } in spans {
         let [from, to] = [from_unix_seconds, to_unix_seconds].map(display_time);
         match previous_end.replace(to_unix_seconds) {
+            Some(_) if begins_cluster => {
+                line(text, "new cluster", "the next lines are of another cluster than those above")
+            }
             Some(end) if end < from_unix_seconds => {
                 line(text, "gap", format_args!("no time between {} and {from}", display_time(end)))
             }

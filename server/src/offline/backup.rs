@@ -14,7 +14,7 @@ use quorate_protocol::Index;
 
 use super::archive::{LATER, Later};
 use super::doubt::DOUBT;
-use super::manifest::{BackedUpCheckpoint, Manifest};
+use super::manifest::{BackedUpCheckpoint, Manifest, SUCCESSOR};
 use super::{
     Doubt, OfflineError, check_and_judge, checkpoints_of, list_existing, log_of, promised,
     refuse_unless_empty, text, wrong_use,
@@ -61,6 +61,10 @@ pub(crate) fn pack(disk: &dyn Disk, from: &Path, out: &mut dyn Write) -> Result<
     let manifest = Manifest::load(disk, from)?;
     let mut stream = Stream::begin(out, manifest.unix_seconds)?;
     put_doubt(&mut stream, Doubt::load(disk, from))?;
+    // A restore must stay above that cluster's indexes, and may have nothing but this tar file.
+    if let Some(bytes) = manifest.of_successor(disk, from).map(|successor| successor.encode()) {
+        stream.put(SUCCESSOR.as_ref(), bytes.len() as u64, &mut &bytes[..])?;
+    }
     if let Some(made) = manifest.checkpoint {
         copy_file(disk, from, &checkpoint::path(CHECKPOINT.as_ref(), made.index), &mut stream)?;
     }

@@ -16,7 +16,7 @@ use serde::Serialize;
 use super::archive::{Coverage, LATER};
 use super::backups::EXTRA;
 use super::doubt::{DOUBT, Doubt};
-use super::manifest::Manifest;
+use super::manifest::{Manifest, SUCCESSOR};
 use super::{OfflineError, list_existing, promised, relative, wrong_use};
 use crate::checkpoint::{self, CheckpointHeader, Owner};
 use crate::directory::{
@@ -370,7 +370,7 @@ impl<'a> Check<'a> {
                     self.find(Severity::Note, &directory.join(name), None, what, act);
                 }
                 LOCK => {}
-                BACKUP | BACKUP_TEMPORARY | DOUBT | EXTRA | LATER if self.is_backup => {}
+                BACKUP | BACKUP_TEMPORARY | DOUBT | EXTRA | LATER | SUCCESSOR if self.is_backup => {}
                 known if DATA_NAMES.contains(&known) => {}
                 old if old_number(old).is_some() => {
                     let (what, act) = (

@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use quorate_protocol::{Index, Term, limits, parse};
 use serde::{Deserialize, Serialize};
 
+use super::comparison::newer_backups;
 use super::{OfflineError, checkpoints_of};
 use crate::checkpoint::{self, CheckpointHeader, CheckpointInfo};
 use crate::directory::small_file::SmallFile;
@@ -35,6 +36,9 @@ const FILE: SmallFile = SmallFile {
     temporary: BACKUP_TEMPORARY,
     not_one: "it does not begin with the magic number of a backup's manifest",
 };
+
+/// In a tar file of a scheduled backup: a copy of the manifest of its [successor](Manifest::of_successor).
+pub(super) const SUCCESSOR: &str = "successor";
 
 /// The content of a backup. Without a manifest, a backup is incomplete.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -84,9 +88,22 @@ impl From<CheckpointInfo> for BackedUpCheckpoint {
 impl Manifest {
     /// Reads a backup's manifest.
     pub fn load(disk: &dyn Disk, directory: &Path) -> Result<Self, DirectoryError> {
-        let payload = FILE.load(disk, directory)?;
+        Self::load_as(&FILE, disk, directory)
+    }
+
+    /// The manifest of the restored cluster with the highest indexes among the newer backups of the same schedule.
+    pub(super) fn of_successor(&self, disk: &dyn Disk, backup: &Path) -> Option<Self> {
+        let packed = Self::load_as(&SmallFile { name: SUCCESSOR, ..FILE }, disk, backup).ok();
+        let newer = newer_backups(disk, backup).into_iter().filter_map(|path| Self::load(disk, &path).ok());
+        let is_successor =
+            |other: &Self| other.source.origin.is_some() && other.source.origin != self.source.origin;
+        newer.chain(packed).filter(is_successor).max_by_key(|other| other.last)
+    }
+
+    fn load_as(file: &SmallFile, disk: &dyn Disk, directory: &Path) -> Result<Self, DirectoryError> {
+        let payload = file.load(disk, directory)?;
         parse(&payload).map_err(|_| DirectoryError::Damaged {
-            path: directory.join(BACKUP),
+            path: directory.join(file.name),
             why: "its content is malformed",
         })
     }

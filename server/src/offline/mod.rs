@@ -19,6 +19,7 @@
 //! TO/backup.tmp                  exists until the backup is finished
 //! TO/doubt                       only if the node was no good copy of its cluster        doubt.rs
 //! TO/extra                       only in a scheduled backup that has ended a gap         backups.rs
+//! TO/successor                   only in a tar file: a later cluster's manifest          manifest.rs
 //! TO/checkpoint/<index>.ckpt     the newest checkpoint, unless the node had none yet
 //! TO/log/<first index>.log       the segments with entries after the checkpoint
 //! TO/later/                      only with `backup --follow`: the entries since then     archive/later.rs

@@ -122,7 +122,7 @@ pub(crate) fn last_before(entry: Index, base: Index, last: Index) -> Result<Inde
     let first = base + 1;
     if entry < first {
         wrong_use(format!(
-            "this backup reaches back only to --before {first}: use an older one. A new one with --history reaches as far back as its node's log"
+            "this backup reaches back only to --before {first}: use an older one. A new one with --history reaches as far back as its node's log, but not across a restore"
         ))
     } else if entry > last + 1 {
         Err(beyond_end(last))
@@ -133,7 +133,7 @@ pub(crate) fn last_before(entry: Index, base: Index, last: Index) -> Result<Inde
 
 fn beyond_end(last: Index) -> OfflineError {
     OfflineError::WrongUse(format!(
-        "this backup ends at entry {last}: use a newer one, or leave out --before"
+        "this backup ends at entry {last}: use a newer one, or the directory of all scheduled backups"
     ))
 }
 

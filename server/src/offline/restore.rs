@@ -157,7 +157,10 @@ impl NewCluster {
         state.store.forget_region();
         // The backup itself may reach further than the state.
         let backups = changes.other_backups.iter().map(PathBuf::as_path).chain([from]);
-        let others = backups.filter_map(|backup| UsedIndexes::of_backup(disk, backup)).collect();
+        let successor =
+            state.manifest.of_successor(disk, from).map(|made| UsedIndexes::of(&made.source, made.last));
+        let others =
+            backups.filter_map(|backup| UsedIndexes::of_backup(disk, backup)).chain(successor).collect();
         Ok(Self {
             state,
             takeover: changes.takeover,

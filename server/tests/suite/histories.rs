@@ -68,6 +68,41 @@ fn after_two_restores_from_one_backup_each_index_finds_its_own_cluster() {
 }
 
 #[test]
+fn a_restore_from_an_old_backup_or_its_tar_file_stays_above_the_later_clusters_of_its_schedule() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    let mut index = archive_write(path, "data", "original");
+    for value in ["first", "second"] {
+        shell(path, 0, "tool restore backups --data data --in-place");
+        index = archive_write(path, "data", value);
+    }
+    let oldest = "$(ls -d backups/2* | head -1)";
+    shell(
+        path,
+        0,
+        &format!("tool restore {oldest} --data a && tool backup {oldest} - | tool restore - --data b"),
+    );
+    for data in ["a", "b"] {
+        let (_server, client) = start(path, data);
+        assert!(block_on(client.set("key", "third")).unwrap().revision() > index);
+    }
+    assert_eq!(shell(path, 0, "tool check backups").matches("new cluster").count(), 2);
+}
+
+#[test]
+fn the_missing_end_of_an_older_backup_is_damage() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    archive_write(path, "data", "original");
+    shell(path, 0, "tool restore backups --data data --in-place");
+    archive_write(path, "data", "restored");
+    for (pick, code) in [("tail", 0), ("head", 1)] {
+        shell(path, 0, &format!("rm $(ls $(ls -d backups/2* | {pick} -1)/later/*.entries | tail -1)"));
+        assert!(shell(path, code, "tool check backups").contains("lacks the newest entries"));
+    }
+}
+
+#[test]
 fn a_check_names_the_last_entry_of_the_archive_with_its_term() {
     let directory = tempfile::tempdir().unwrap();
     let last = archive_write(directory.path(), "data", "value") - 1;

@@ -393,12 +393,12 @@ fn the_backup_of_another_shard_is_refused() {
 fn a_restore_stays_above_the_revisions_that_a_shard_has_reached_by_its_offset() {
     let directory = &tempdir().unwrap();
     let mut data = Data::create(directory, "data", 1);
-    data.set("key", "value");
+    data.add(&Payload::Noop);
     shell(directory, 0, "tool backup data backup");
     let map = Map::new(vec![Location::new(ClusterId([1; 16]), vec!["127.0.0.1:1".into()])]);
     data.step(Step::Join { shard: 1, map: map.clone(), replaces: true });
-    let index = data.step(Step::Resume { slots: Slots::all(), floor: 1 << 50, map });
-    assert!(data.store.revision(index) > 1 << 50);
+    let index = data.step(Step::Resume { slots: Slots::all(), floor: 1 << 47, map });
+    assert!(data.store.revision(index) > 1 << 47);
     shell(directory, 0, IN_PLACE);
     let identity = Identity::load(&RealDisk, &directory.path().join("data")).unwrap();
     assert!(identity.origin.unwrap().index > data.store.revision(index));

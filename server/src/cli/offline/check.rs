@@ -74,26 +74,32 @@ fn add_other_backup(judgement: &mut Judgement, disk: &dyn Disk, path: &Path) {
     if !has_later_entries(disk, path) {
         return;
     }
+    let wrong = |file: &str, what| Finding {
+        severity: Severity::Wrong,
+        file: file.into(),
+        offset: None,
+        what,
+        act: "use another copy of this backup".into(),
+    };
     let findings = match other {
-        Ok(Judgement { checked, archive, .. }) => {
-            judgement.archive.get_or_insert_default().extend_back(archive.unwrap_or_default());
+        Ok(Judgement { mut checked, archive, .. }) => {
+            let mut archive = archive.unwrap_or_default();
+            // With another backup after it, its end is a hole in the middle of the archive.
+            checked.findings.extend(archive.missing_end.take().map(|what| wrong("later", what)));
+            judgement.archive.get_or_insert_default().extend_back(archive);
             checked.findings
         }
-        Err(error) => {
-            let act = "this backup cannot be restored: use another copy of it".into();
-            vec![Finding {
-                severity: Severity::Wrong,
-                file: String::new(),
-                offset: None,
-                what: error.to_string(),
-                act,
-            }]
-        }
+        Err(error) => vec![wrong("", error.to_string())],
     };
     let name = path.file_name().unwrap_or_default().display();
     for finding in findings.into_iter().filter(|finding| finding.severity == Severity::Wrong) {
         judgement.checked.ok = false;
-        judgement.checked.findings.push(Finding { file: format!("../{name}/{}", finding.file), ..finding });
+        let file = format!("../{name}/{}", finding.file);
+        let act = format!(
+            "{}. If the schedule removed {name} while it was copied, delete it from the copy",
+            finding.act
+        );
+        judgement.checked.findings.push(Finding { file, act, ..finding });
     }
 }
 

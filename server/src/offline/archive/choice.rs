@@ -16,7 +16,7 @@ use crate::offline::{
     Manifest, OfflineError, display_time, existing_backup, refuse_unless_backup, scheduled_backups, wrong_use,
 };
 
-const GROWS: &str = "While 'backup --follow' runs, it adds the new entries every 5 s";
+const GROWS: &str = "While 'backup --follow' runs, it adds the new entries to the newest backup every 5 s";
 
 /// A clock that is set back again and again can give a time any number of states.
 const CHOICES_SHOWN_MAX: usize = 10;
@@ -144,7 +144,11 @@ fn choose_by_time(candidates: &[Candidate], time: u64) -> Result<(PathBuf, Index
             _ => Ok((candidate(stretch).path.clone(), stretch.last + 1)),
         },
         [] => {
-            let refusal = describe_missing_time(&stretches, time, archived.last().map(|(_, later)| *later));
+            let refusal = describe_missing_time(
+                &stretches,
+                time,
+                &Vec::from_iter(archived.iter().map(|(_, later)| *later)),
+            );
             // Without its file `progress`, a backup may reach further than it seems.
             match problems.into_iter().flatten().next_back() {
                 Some(problem) => {
@@ -164,15 +168,24 @@ fn choose_by_time(candidates: &[Candidate], time: u64) -> Result<(PathBuf, Index
     }
 }
 
-fn describe_missing_time(stretches: &[Stretch], time: u64, newest: Option<&Later>) -> String {
+fn describe_missing_time(stretches: &[Stretch], time: u64, archived: &[&Later]) -> String {
     let wanted = display_time(time);
     let spans = Vec::from_iter(stretches.iter().map(|stretch| stretch.from..=stretch.end - 1));
     match nearest_ends(&spans, time).map(|end| end.map(display_time)) {
         [Some(end), Some(begin)] => {
-            format!("{wanted} is in a gap of the archive: it can restore {end}, and then again {begin}")
+            let before = archived.iter().rfind(|later| later.progress.ends_at < time);
+            let cause =
+                before.and_then(|later| later.describe_missing_end()).map(|cause| format!(", as {cause}"));
+            let cause = cause.unwrap_or_default();
+            format!(
+                "{wanted} is in a gap of the archive{cause}: it can restore {end}, and then again {begin}"
+            )
         }
         [Some(end), None] => {
-            format!("{wanted} is after the end of the archive, which is {end}. {}", describe_end(newest))
+            format!(
+                "{wanted} is after the end of the archive, which is {end}. {}",
+                describe_end(archived.last().copied())
+            )
         }
         [None, Some(begin)] => format!("{wanted} is before the start of the archive, which is {begin}"),
         [None, None] => {
@@ -241,7 +254,7 @@ impl<'a> History<'a> {
 
     fn describe_choice(&self, index: Index) -> String {
         self.backup_with(index).map_or_else(
-            || format!("no backup has it ({})", describe_cluster(self.newest().cluster())),
+            || format!("in no backup, or not archived yet ({})", describe_cluster(self.newest().cluster())),
             |backup| backup.describe_choice(index),
         )
     }
@@ -269,6 +282,10 @@ fn choose_by_index(histories: &[History<'_>], index: Index) -> Result<(PathBuf, 
     let spans = Vec::from_iter(searched.iter().flat_map(History::spans).map(|(_, span)| span));
     let for_time = "For a time in seconds since 1970, begin with @";
     wrong_use(match nearest_ends(&spans, index) {
+        [Some(end), Some(begin)] if history.is_none() => format!(
+            "no backup shows a cluster that has used the index {index}: one ends at --before {end}, and a restore has \
+             skipped to --before {begin}. {for_time}"
+        ),
         [Some(end), Some(begin)] => format!(
             "entry {index} is in a gap between two backups: the nearest are --before {end} and --before {begin}. \
              {for_time}"

@@ -43,7 +43,7 @@ const FILE_BYTES_MAX: usize = FILE_BYTES + BATCH_BYTES_MAX;
 /// recorded commit may have been committed this long before the backup.
 const COMMIT_RECORDED_WITHIN_SECONDS: u64 = 2;
 
-/// A node that is down leaves the same `away_since` as one that is cut off, but then `ends_at` does not go on this far.
+/// The last pass before a node has stopped may have taken this long.
 const CUT_OFF_SECONDS_MIN: u64 = 10;
 
 const PROGRESS: SmallFile = SmallFile {
@@ -89,11 +89,6 @@ impl Progress {
 
     fn payload(&self) -> Vec<u8> {
         postcard::to_stdvec(self).expect("numbers serialise")
-    }
-
-    /// Whether the last passes have found the node running, but long without its cluster.
-    pub(crate) fn is_cut_off(&self) -> bool {
-        self.away_since == Some(self.complete_at) && self.ends_at > self.complete_at + CUT_OFF_SECONDS_MIN
     }
 }
 
@@ -255,6 +250,15 @@ impl Later {
             self.progress.last = last;
             self.progress.ends_at = newest.map_or(self.progress.begins_at, |file| file.until);
         }
+    }
+
+    /// Whether the last passes have found the node running, but long without its cluster. A node that is down leaves the
+    /// same `away_since`, but then only a file of entries moves `ends_at`.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        let Progress { complete_at, ends_at, away_since, .. } = self.progress;
+        away_since == Some(complete_at)
+            && ends_at > complete_at + CUT_OFF_SECONDS_MIN
+            && self.files.last().is_none_or(|file| file.until < ends_at)
     }
 
     /// Says how far the files reach, if the newest ones are missing.

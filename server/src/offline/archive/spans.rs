@@ -14,6 +14,8 @@ pub(crate) struct Span {
     pub(crate) to_unix_seconds: u64,
     pub(crate) first: Index,
     pub(crate) last: Index,
+    /// Whether it is of another cluster than the span before.
+    pub(crate) begins_cluster: bool,
 }
 
 /// An entry, ordered as in an election.
@@ -32,6 +34,8 @@ pub(crate) struct Coverage {
     pub(crate) complete_unix_seconds: Option<u64>,
     /// The last of the newest backup's later entries that can be restored.
     pub(crate) last_entry: Option<Position>,
+    /// How far the newest backup reaches, if its last files are missing.
+    pub(crate) missing_end: Option<String>,
     #[serde(skip)]
     backups: Vec<BackupTimes>,
 }
@@ -46,7 +50,13 @@ impl Coverage {
     ) -> Self {
         let backups = vec![BackupTimes::of(manifest, later, first_lost)];
         let complete_unix_seconds = first_lost.is_none().then_some(later.progress.complete_at);
-        Self { spans: spans(&backups), complete_unix_seconds, last_entry, backups }
+        Self {
+            spans: spans(&backups),
+            complete_unix_seconds,
+            last_entry,
+            missing_end: later.describe_missing_end(),
+            backups,
+        }
     }
 
     /// Adds an older backup.
@@ -80,6 +90,7 @@ fn spans(backups: &[BackupTimes]) -> Vec<Span> {
                 to_unix_seconds: stretch.end - 1,
                 first: if is_same_backup { stretch.last } else { backup.base },
                 last: stretch.last,
+                begins_cluster: previous_backup.is_some() && !is_same_cluster,
             }),
         }
         previous_backup = Some(stretch.backup);

@@ -12,8 +12,6 @@
 //!                                 ^ no pass has seen this hour     ^ which the clock shows now
 //! ```
 
-use std::ops::RangeInclusive;
-
 use quorate_protocol::{ClusterId, Index};
 
 use super::Later;
@@ -57,8 +55,15 @@ pub(super) struct BackupTimes {
     /// The first entry that cannot be read.
     pub(super) first_lost: Option<Index>,
     pub(super) stretches: Vec<Stretch>,
-    /// For each step back, the times that the clock shows again.
-    repeated: Vec<RangeInclusive<u64>>,
+    steps_back: Vec<StepBack>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct StepBack {
+    /// The number of stretches before it.
+    place: usize,
+    from: u64,
+    to: u64,
 }
 
 impl BackupTimes {
@@ -69,7 +74,7 @@ impl BackupTimes {
             earliest: progress.begins_at.min(manifest.unix_seconds),
             last: later.base,
             stretches: Vec::new(),
-            repeated: Vec::new(),
+            steps_back: Vec::new(),
         };
         let mut steps = later.steps.iter().peekable();
         for file in later.files.iter().map(Some).chain([None]) {
@@ -84,8 +89,8 @@ impl BackupTimes {
             }
         }
         walk.end_with(progress.ends_at, progress.next_since());
-        let Walk { stretches, repeated, .. } = walk;
-        Self { cluster: manifest.source.cluster_id(), base: later.base, first_lost, stretches, repeated }
+        let Walk { stretches, steps_back, .. } = walk;
+        Self { cluster: manifest.source.cluster_id(), base: later.base, first_lost, stretches, steps_back }
     }
 
     /// Whether a damaged file is needed for the state of a stretch, or to know when that ends.
@@ -103,7 +108,7 @@ struct Walk {
     earliest: u64,
     last: Index,
     stretches: Vec<Stretch>,
-    repeated: Vec<RangeInclusive<u64>>,
+    steps_back: Vec<StepBack>,
 }
 
 impl Walk {
@@ -127,7 +132,7 @@ impl Walk {
 
     fn jump(&mut self, to: u64) {
         if to < self.time {
-            self.repeated.push(to..=self.time);
+            self.steps_back.push(StepBack { place: self.stretches.len(), from: self.time, to });
         }
         (self.time, self.earliest) = (to, to);
     }
@@ -141,7 +146,7 @@ impl Walk {
 /// The stretches of several backups, which are ordered from old to new.
 pub(super) fn stretches(backups: &[BackupTimes]) -> Vec<Stretch> {
     let mut all: Vec<Stretch> = Vec::new();
-    let mut repeated = Vec::new();
+    let mut steps_back = Vec::new();
     for (number, backup) in backups.iter().enumerate() {
         let mut own = Vec::from_iter(backup.stretches.iter().map(|own| Stretch { backup: number, ..*own }));
         if let Some(previous) = all.last()
@@ -149,15 +154,17 @@ pub(super) fn stretches(backups: &[BackupTimes]) -> Vec<Stretch> {
         {
             let is_same_cluster = backups[previous.backup].cluster == backup.cluster;
             if !is_same_cluster || !is_hand_over(previous, own[0].from) {
-                repeated.push(own[0].from..=previous.end);
+                steps_back.push(StepBack { place: all.len(), from: previous.end, to: own[0].from });
             } else if !backups[previous.backup].has_lost(previous) {
                 begin_at(&mut own, previous.end);
             }
         }
-        repeated.extend_from_slice(&backup.repeated);
+        steps_back
+            .extend(backup.steps_back.iter().map(|step| StepBack { place: all.len() + step.place, ..*step }));
         all.extend(own);
     }
-    all.into_iter().map(|stretch| before_jump(stretch, &repeated)).filter(|own| own.from < own.end).collect()
+    let cut = all.into_iter().enumerate().map(|(place, stretch)| before_jump(stretch, place, &steps_back));
+    cut.filter(|stretch| stretch.from < stretch.end).collect()
 }
 
 /// Whether the end of a backup overlaps the start of the next one only because of its last pass.
@@ -181,16 +188,29 @@ fn begin_at(stretches: &mut [Stretch], time: u64) {
 
 /// The part of a stretch before the times that the clock has only jumped over. The part after them does not count either:
 /// if the jump was the return from a step back, the clock has shown those times before the state was written.
-fn before_jump(stretch: Stretch, repeated: &[RangeInclusive<u64>]) -> Stretch {
+fn before_jump(stretch: Stretch, place: usize, steps_back: &[StepBack]) -> Stretch {
     let unseen_from = stretch.from.max(stretch.complete_at) + 1;
-    // Nearly all stretches are short, and a faulty clock may have made many steps.
-    let repeated = if stretch.end < unseen_from + JUMP_SECONDS_MIN { &[] } else { repeated };
-    let jumps = repeated.iter().filter_map(|times| {
-        let length = times.end() - times.start();
-        let from = unseen_from.max(*times.start());
-        let end = stretch.end.min(times.end() + 1);
+    let unseen = stretch.end.saturating_sub(unseen_from);
+    if unseen < JUMP_SECONDS_MIN {
+        return stretch;
+    }
+    let is_jump = |step: &&StepBack| {
+        let size = step.from - step.to;
+        let shared = stretch.end.min(step.from + 1).saturating_sub(unseen_from.max(step.to));
         // The clock has run for a while between the two steps, so they do not cover quite the same times.
-        (end.saturating_sub(from) >= JUMP_SECONDS_MIN.max(length - length / 10)).then_some(from)
-    });
-    Stretch { end: jumps.min().unwrap_or(stretch.end), ..stretch }
+        let nearly_size = size - size / 10;
+        let is_covered = shared >= nearly_size;
+        match place < step.place {
+            // A pause of another length was a real one, so its times have two meanings.
+            true => is_covered && unseen <= size + size / 10,
+            // The clock may have returned at any time in the pause that takes it past the step.
+            false => is_covered || unseen >= nearly_size && (unseen_from..stretch.end).contains(&step.from),
+        }
+    };
+    let jump_starts = steps_back
+        .iter()
+        .filter(|step| step.from - step.to >= JUMP_SECONDS_MIN)
+        .filter(is_jump)
+        .map(|step| unseen_from.max(step.to));
+    Stretch { end: jump_starts.min().unwrap_or(stretch.end), ..stretch }
 }

@@ -73,6 +73,7 @@ impl Check<'_> {
                         Some(Err(_))
                             if is_proposal && header.cluster == NO_CLUSTER && has_origin_and_one_more =>
                         {
+                            self.checked.checkpoints.pop();
                             self.report_leftover(
                                 &path,
                                 "from an interrupted rise of the restored cluster's first index",

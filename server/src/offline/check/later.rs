@@ -61,7 +61,7 @@ impl Check<'_> {
                 "this is usual for a copy that was made while the schedule ran: for the rest, copy it again";
             self.find(Severity::Note, &directory, None, what, act);
         }
-        self.is_archive_cut_off = later.progress.is_cut_off() && last >= later.progress.last;
+        self.is_archive_cut_off = later.is_cut_off() && last >= later.progress.last;
         Some(match is_base_intact {
             true => Coverage::of(manifest, &later, first_lost, last_entry),
             false => Coverage::default(),

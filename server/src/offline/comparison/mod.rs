@@ -250,7 +250,7 @@ fn has_other_shards(shard: &Shard) -> bool {
 
 /// The backups that a schedule has made after this one, oldest first. The doubtful ones count, too: they may lack a
 /// revocation, but make up none.
-fn newer_backups(disk: &dyn Disk, backup: &Path) -> Vec<PathBuf> {
+pub(super) fn newer_backups(disk: &dyn Disk, backup: &Path) -> Vec<PathBuf> {
     let time_of = |name: &str| named_time(name.split_inclusive('Z').next()?);
     // The operator may have named the backup by a link, or as ".".
     let backup = match backup.file_name().and_then(|name| time_of(name.to_str()?)) {

@@ -147,6 +147,30 @@ fn a_step_back_counts_although_no_entry_comes_until_the_clock_has_made_up_for_it
 }
 
 #[test]
+fn a_clock_that_is_behind_for_some_rare_passes_gives_no_time_a_later_write() {
+    let mut site = Site::new();
+    site.back_up(9, false).unwrap();
+    for (minute, offset) in [(120, 0), (121, -3600), (140, -3600), (141, 0)] {
+        site.write(1, 3, "value");
+        site.clock.set(START + minute * 60);
+        pass_at_offset(&site, offset);
+    }
+    assert!(index_at(&site, 70 * 60).unwrap_err().contains("could mean 2 states"));
+    assert_eq!(index_at(&site, 110 * 60), Ok(5));
+    assert!(index_at(&site, 130 * 60).unwrap_err().contains("in a gap"));
+}
+
+#[test]
+fn a_node_that_has_stopped_long_after_the_last_pass_was_not_cut_off() {
+    let (mut site, backup) = Site::with_three_files();
+    site.write(1, 3, "value");
+    site.clock.update(|time| time + 60);
+    let mut copier = Copier::open(&RealDisk, &backup, &site.clock).unwrap();
+    assert_eq!(copier.pass(&RealDisk, &site.data, &site.clock).unwrap(), Pass::NodeIsDown);
+    assert_eq!(check_and_judge(&RealDisk, &backup, Index::MAX).unwrap().doubt, None);
+}
+
+#[test]
 fn the_times_that_a_step_forwards_has_skipped_are_a_gap() {
     let site = follow(&[0, 0, 3600, 3600]);
     assert!(index_at(&site, 1800).unwrap_err().contains("in a gap"));
