@@ -68,6 +68,11 @@ impl Eras {
         self.list.iter().any(|era| entries.contains(&era.first) && era.watched_from < era.first)
     }
 
+    /// The entries with which the shard has gained or lost slots, and those slots. The oldest comes first.
+    pub fn changes(&self) -> impl DoubleEndedIterator<Item = (Index, &Slots)> {
+        self.list.iter().filter(|era| !era.changed.is_empty()).map(|era| (era.first, &era.changed))
+    }
+
     /// Converts an entry's position to the form that clients see, with its revision in place of its index.
     pub fn public(&self, Token { term, index }: Token) -> Token {
         Token { term: self.marks.map_or(term, |shard| mark(term, shard)), index: self.revision(index) }

@@ -14,6 +14,7 @@ mod disk_faults;
 mod drawings;
 mod embedded;
 mod environment;
+mod exports;
 mod faithless;
 mod histories;
 mod hostile;

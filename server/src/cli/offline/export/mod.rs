@@ -1,5 +1,7 @@
 //! `quorate-server export`: prints keys of a backup as lines for `quorate import`.
 
+mod moves;
+
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
@@ -57,12 +59,26 @@ fn print_keys(export: &Export, disk: &Arc<dyn Disk>) -> Result<ExitCode, Offline
         false => export.prefix.as_bytes().to_vec(),
     };
     let prefix = export.database.unwrap_or_default().stored(&prefix);
-    let (input, before) =
-        Input::open_as_given(disk, &export.backup, &usual_scratch())?.choose(export.before)?;
-    let Replayed { store, last, manifest, .. } = Replayed::read(&*input.disk, &input.path, before)?;
+    let given = Input::open_as_given(disk, &export.backup, &usual_scratch())?;
+    let backups = given.path.clone();
+    let (input, before) = given.choose(export.before)?;
+    let state = Replayed::read(&*input.disk, &input.path, before)?;
+    if let (Some(Before::Time(time)), None) = (export.before, &export.slots) {
+        moves::refuse_time_near_move(&*input.disk, &backups, &state, time)?;
+    }
+    let Replayed { store, last, manifest, .. } = state;
     let reached = Reached::find(&input, Some(last + 1), export.before)?;
     let shard = store.shard();
     let printed = printed_slots(shard, export.slots.as_ref());
+    if let (Some(shard), Some(asked), Some(printed)) = (shard, &export.slots, &printed)
+        && !printed.covers(asked)
+    {
+        let lack = describe_lack(shard, &asked.without(printed));
+        if printed.is_empty() {
+            return Err(OfflineError::WrongUse(lack));
+        }
+        message::say(PROGRAM, lack);
+    }
     let is_wanted = |Item { key, .. }: &Item<'_>| {
         !user::is_reserved(key) && export.database.is_none_or(|database| Database::of(key) == Some(database))
     };
@@ -76,25 +92,29 @@ fn print_keys(export: &Export, disk: &Arc<dyn Disk>) -> Result<ExitCode, Offline
     }
     out.finish()?;
     warn_of(Doubt::load(&*input.disk, &input.path));
-    if let (Some(shard), Some(asked), Some(printed)) = (shard, &export.slots, &printed)
-        && !printed.covers(asked)
-    {
-        let (id, lacking) = (shard.id(), asked.without(printed));
-        message::say(
-            PROGRAM,
-            format_args!("shard {id} did not have the slots {lacking}: try the backups of the others"),
-        );
-    }
     if let Some(shard) = shard
         && let Some((moving, remark)) = remark_on_move(shard, export.slots.as_ref())
         && store.scan(&range).filter(is_wanted).any(|item| moving.has_key(item.key))
     {
         message::say(PROGRAM, remark);
     }
-    let (keys, first) = (if count == 1 { "key" } else { "keys" }, manifest.checkpoint_index() + 1);
+    if !export.prefix.is_empty() && store.application_keys() > 0 && store.scan(&range).next().is_none() {
+        message::say(
+            PROGRAM,
+            format_args!(
+                "no key begins with '{}', but there are others: check the prefix, which takes no wildcards, and the moment",
+                export.prefix.display()
+            ),
+        );
+    }
+    let keys = if count == 1 { "key" } else { "keys" };
+    let of_shard = shard.map_or_else(String::new, |shard| format!(" of shard {}", shard.id()));
+    let first = manifest.checkpoint_index() + 1;
     message::say(
         PROGRAM,
-        format_args!("{count} {keys} as of entry {last}; this backup reaches back to --before {first}"),
+        format_args!(
+            "{count} {keys}{of_shard} as of entry {last}; this backup reaches back to --before {first}"
+        ),
     );
     message::say(PROGRAM, format_args!("that is {}", reached.time));
     Ok(ExitCode::SUCCESS)
@@ -112,6 +132,22 @@ fn printed_slots(shard: Option<&Shard>, asked: Option<&Slots>) -> Option<Slots> 
     Some(asked.common(&complete))
 }
 
+/// Says where the keys are of slots that were asked for, and that the shard did not have.
+fn describe_lack(shard: &Shard, lacking: &Slots) -> String {
+    let own = shard.id();
+    let mut text =
+        format!("shard {own} did not have the slots {lacking}: try the backups of the other shards");
+    // Slots may be in no other export, and a hint without a moment would only lead back here.
+    let mut losses = shard.eras().changes().rev().map(|(index, slots)| (index, slots.common(lacking)));
+    if let Some((index, lost)) = losses.find(|(_, lost)| !lost.is_empty()) {
+        text += &format!(
+            ". If none had them at your moment, get the keys as they were when they left this shard, with --slots {lost} \
+             --before {index}"
+        );
+    }
+    text
+}
+
 /// The slots of an unfinished move that this shard did not own, and what to say if it has keys of them. Between the
 /// release and the take, no shard owns them, so the exports of both would silently lack them.
 fn remark_on_move(shard: &Shard, asked: Option<&Slots>) -> Option<(Slots, String)> {
@@ -127,8 +163,8 @@ fn remark_on_move(shard: &Shard, asked: Option<&Slots>) -> Option<(Slots, String
             "shard {own} had handed the slots {slots} over to shard {to}, which may have newer values of their keys"
         ),
         (None, None) if *to == own => format!(
-            "shard {own} had not taken the slots {slots} from shard {from} yet, so their keys are left out: the backups \
-             of shard {from} have them",
+            "shard {own} had not taken the slots {slots} from shard {from} yet, so their keys are left out. If the \
+             export of shard {from} lacks them too, repeat that one with --slots {slots}",
             from = id.from
         ),
         (None, _) => return None,
