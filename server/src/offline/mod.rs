@@ -81,7 +81,7 @@ pub use check::{
     MemberSummary, MembershipSummary, OriginSummary, Severity, VoteSummary, WholeCheckpoint, check,
 };
 pub(crate) use check::{Judgement, check_and_judge};
-pub(crate) use comparison::{Comparison, Regained};
+pub(crate) use comparison::{Comparison, Evidence, Regained};
 pub(crate) use doubt::Doubt;
 pub use dump::{DumpSettings, dump};
 pub use manifest::{BackedUpCheckpoint, Manifest};

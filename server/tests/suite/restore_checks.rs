@@ -185,7 +185,7 @@ fn a_token_that_a_running_node_has_revoked_stops_a_restore_until_a_flag_accepts_
     let revision = block_on(root.get(key_of("app"))).unwrap().value.unwrap().revision;
     let rotation = root.set(key_of("app"), user("app", &["new"], &[read("a/")])).if_revision(revision);
     assert!(block_on(rotation).unwrap().is_ok());
-    let regains = "user \"app\" would regain a revoked token, unlike in the later state in data";
+    let regains = "user \"app\" would regain a token that was revoked later (seen in data)";
     assert_says(directory, 1, &format!("{IN_PLACE} --dry-run"), regains);
     drop(server);
     shell(directory, 0, "cp -r data before");
@@ -213,13 +213,16 @@ fn each_kind_of_revoked_access_is_named() {
     };
     assert_named(
         |data| data.remove_user("app"),
-        "\"app\" would be back, with a revoked token, --read \"a/\"",
+        "\"app\" would be back and would regain a token and the permission --read \"a/\", although it was removed",
     );
     assert_named(
         |data| data.set_user("app", &["stolen"], &[read("a/b")]),
-        "\"app\" would regain --read \"a/\",",
+        "\"app\" would regain the permission --read \"a/\" that was revoked",
     );
-    assert_named(|data| data.set_user("root", &["root"], &[read("")]), "\"root\" would regain --admin,");
+    assert_named(
+        |data| data.set_user("root", &["root"], &[read("")]),
+        "\"root\" would regain the permission --admin that",
+    );
 }
 
 #[test]
@@ -323,7 +326,7 @@ fn a_damaged_log_hides_no_later_revocation_and_makes_up_none() {
     };
     assert_says(directory, 0, &damage("first"), "first cannot be read in full");
     data.set_user("root", &["new"], &[Right::Administer]);
-    assert_refused(directory, &damage("second"), "\"root\" would regain a revoked token");
+    assert_refused(directory, &damage("second"), "\"root\" would regain a token");
 }
 
 #[test]
@@ -337,7 +340,7 @@ fn a_newer_backup_of_a_successor_shows_its_revocation_to_a_backup_that_is_named(
     let named = "tool restore backups/2026-01-01T000000Z --data new";
     assert_passes(directory, named);
     shell(directory, 0, "tool backup data backups/2026-01-02T000000Z");
-    assert_refused(directory, named, "later state in backups/2026-01-02T000000Z");
+    assert_refused(directory, named, "seen in backups/2026-01-02T000000Z");
     assert_refused(directory, IN_PLACE, "user \"app\" would be back");
     assert_passes(directory, "tool restore backups --data new");
 }
@@ -356,6 +359,104 @@ fn a_restore_that_went_too_far_back_has_revoked_nothing() {
     block_on(root.delete(key_of("app"))).unwrap();
     let said = shell(directory, 1, &format!("{again} --dry-run"));
     assert!(said.contains("\"app\" would be back") && !said.contains("\"late\""), "{said}");
+}
+
+/// Makes the backup `right`, which has the user late, and then restores `backup`, which lacks it.
+fn restore_too_far_back(directory: &TempDir) {
+    Data::backed_up(directory).set_user("late", &["late"], &[read("b/")]);
+    shell(directory, 0, &format!("tool backup data right && {IN_PLACE}"));
+}
+
+/// Writes until `data` has none of its present checkpoints.
+fn replace_checkpoints(directory: &TempDir, root: &Client) {
+    let files = fs::read_dir(directory.path().join("data/checkpoint")).unwrap();
+    let present = Vec::from_iter(files.map(|file| file.unwrap().path()));
+    wait_for("newer checkpoints", || {
+        block_on(root.set("filler", vec![b'x'; 500_000])).unwrap();
+        present.iter().all(|path| !path.exists()).then_some(())
+    });
+}
+
+#[test]
+fn a_successor_without_its_first_checkpoint_has_revoked_only_what_some_file_shows_that_it_had() {
+    let directory = &tempdir().unwrap();
+    let (server, root) = start(directory);
+    block_on(root.set(key_of("root"), user("root", &["root"], &[Right::Administer]))).unwrap();
+    shell(directory, 0, "tool backup data backup");
+    block_on(root.set(key_of("late"), user("late", &["late"], &[]))).unwrap();
+    shell(directory, 0, "tool backup data right && cp -r data kept");
+    // This backup begins after the entry from which the successor is restored.
+    fill_checkpoint(directory, &root);
+    drop(server);
+    shell(directory, 0, "mkdir backups && tool backup data backups/2026-01-02T000000Z");
+    shell(directory, 0, "rm -r data && tool restore backup --data data");
+    let (server, root) = start(directory);
+    block_on(root.set("key", "value")).unwrap();
+    shell(directory, 0, "tool backup data first");
+    replace_checkpoints(directory, &root);
+    drop(server);
+    assert_passes(directory, "tool restore right --data data --in-place");
+
+    let restore = "tool restore backups/2026-01-02T000000Z --data data --in-place";
+    assert_refused(directory, restore, "lacks this user, and may never have had it");
+    assert!(!shell(directory, 2, restore).contains("revoked later"));
+    for (evidence, place) in [
+        ("kept", "data/old-1"),
+        ("backup", "backups/2026-01-01T000000Z"),
+        ("first", "backups/2026-01-03T000000Z"),
+    ] {
+        shell(directory, 0, &format!("mv {evidence} {place}"));
+        assert_passes(directory, restore);
+        shell(directory, 0, &format!("rm -r {place}"));
+    }
+}
+
+#[test]
+fn two_restores_in_a_row_that_went_too_far_back_have_revoked_only_what_they_had() {
+    let directory = &tempdir().unwrap();
+    restore_too_far_back(directory);
+    let (server, root) = start(directory);
+    block_on(root.delete(key_of("app"))).unwrap();
+    drop(server);
+    shell(directory, 0, "tool backup data second && rm -r data && tool restore second --data data");
+    let (_server, root) = start(directory);
+    block_on(root.set("key", "value")).unwrap();
+    let said = shell(directory, 1, "tool restore right --data data --in-place --dry-run");
+    assert!(said.contains("although it was removed later") && !said.contains("\"late\""), "{said}");
+    assert_eq!(said.matches("refused: ").count(), 1, "{said}");
+}
+
+#[test]
+fn access_that_a_successor_has_added_again_and_then_taken_away_is_revoked() {
+    let directory = &tempdir().unwrap();
+    restore_too_far_back(directory);
+    shell(directory, 0, "mkdir backups && mv right backups/2026-01-01T000000Z");
+    let dry_run = "tool restore backups/2026-01-01T000000Z --data data --in-place --dry-run";
+    let (server, root) = start(directory);
+    block_on(root.set(key_of("late"), user("late", &["again"], &[read("b/")]))).unwrap();
+    shell(directory, 0, dry_run);
+    block_on(root.set(key_of("late"), user("late", &["again"], &[]))).unwrap();
+    assert_says(directory, 1, dry_run, "\"late\" would regain the permission --read");
+    block_on(root.delete(key_of("late"))).unwrap();
+    assert_says(directory, 1, dry_run, "although it was removed later");
+    // From here on, only a backup that is not the newest state has the removal.
+    shell(directory, 0, "tool backup data backups/2026-01-02T000000Z");
+    (0..2).for_each(|_| replace_checkpoints(directory, &root));
+    drop(server);
+    assert_says(directory, 1, dry_run, "although it was removed later");
+}
+
+#[test]
+fn an_administrator_whose_newest_token_will_not_work_is_told_what_to_use() {
+    let directory = &tempdir().unwrap();
+    let mut data = Data::backed_up(directory);
+    let dry_run = &format!("{IN_PLACE} --dry-run");
+    data.set_user("app", &["stolen", "new"], &[read("a/")]);
+    assert!(!shell(directory, 0, dry_run).contains("--without-users"));
+    data.set_user("root", &["root", "new"], &[Right::Administer]);
+    data.set_user("ann", &["ann"], &[Right::Administer]);
+    assert_says(directory, 0, dry_run, "\"root\" will not work, so you need that user's token");
+    assert_says(directory, 0, dry_run, "\"ann\" will not work, so you need another administrator's token");
 }
 
 #[test]
@@ -379,12 +480,18 @@ fn the_backup_of_another_shard_is_refused() {
     assert_refused(directory, &restore("one", "lost --shard 2"), "of shard 1, but --shard is 2");
     assert_refused(directory, &restore("one", "two"), "of shard 1, but the data directory has shard 2");
     assert_refused(directory, &restore("two", "one"), "of shard 2, but the data directory has shard 1");
+    assert_refused(directory, &restore("two", "one"), ": use a backup of shard 1\n");
     assert_says(directory, 1, &restore("foreign", "two --shard 2 --dry-run"), "of another sharded cluster");
     for (backup, rest) in [("one", "one"), ("one", "new"), ("two", "two"), ("two", "new --shard 2")] {
         assert_passes(directory, &restore(backup, rest));
     }
     // Without a setting or a directory, this may be a trial. If it was a mistake, it can be corrected.
-    assert_says(directory, 1, &restore("two", "new --dry-run"), "lack --shard 2");
+    let advice = "the settings are those of shard 1: use a backup of shard 1";
+    assert_says(directory, 1, &restore("two", "new --dry-run"), advice);
+    let pair = "new --id 1 --quorum 1 --replica 1=127.0.0.1:1 --replica 2=127.0.0.1:2";
+    assert_refused(directory, &restore("two", pair), advice);
+    shell(directory, 0, &restore("two", &format!("{pair} --shard 2")));
+    shell(directory, 0, "rm -r new");
     shell(directory, 0, &restore("two", "new"));
     shell(directory, 0, &restore("one", "new"));
 }
@@ -414,7 +521,9 @@ fn a_dry_run_fails_for_a_state_from_before_the_sharding() {
     shell(directory, 0, "tool backup data sharded");
     let before = |index| format!("tool restore sharded --data new --before {index}");
     assert_passes(directory, &before(joining + 1));
-    assert_says(directory, 1, "tool restore backup --data new --shard 2 --dry-run", "is of no shard");
+    assert_refused(directory, "tool restore backup --data new --shard 2", "is of no shard");
+    Data::create(directory, "two", 2).join(2, 1);
+    assert_refused(directory, "tool restore backup --data two --in-place", "use a backup of shard 2");
     for restore in [IN_PLACE, &before(joining)] {
         assert_says(directory, 1, &format!("{restore} --dry-run"), "from before the sharding");
         assert_says(directory, 0, restore, "warning: this state is from before the sharding");

@@ -106,7 +106,7 @@ fn a_dry_run_fails_for_other_members_beside_a_running_node_and_a_restore_only_wa
         !shell(path, 0, &format!("{restore} && tool restore backup.tar --data trial")).contains("warning")
     );
     assert_eq!(served(path, "data"), b"saved");
-    assert!(shell(path, 1, &format!("{restore} --dry-run")).contains("restored here before"));
+    assert!(shell(path, 1, &format!("{restore} --dry-run")).contains("this state was restored here before"));
 }
 
 #[test]

@@ -6,12 +6,14 @@
 //!
 //! Only the newest state of each cluster counts, because an administrator may have given a permission back. But a
 //! successor does not overrule its predecessor, as a restore may have revived what it allows. And a
-//! successor of an earlier state has not taken away what it never had. That is known while it keeps its first checkpoint.
+//! successor of an earlier state has not taken away what it never had.
 //!
 //! - `outline`: reads the users and the shard of a state. `access`: compares two lists of users.
+//! - `successor`: finds the access that a successor has had.
 
 mod access;
 mod outline;
+mod successor;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -21,16 +23,15 @@ use quorate_protocol::user::User;
 use quorate_protocol::{ClusterId, Index};
 
 use super::archive::Later;
-use super::origin::restored_entry;
 use super::text::named_time;
-use super::{Manifest, OfflineError, checkpoints_of, log_of};
-use crate::checkpoint;
+use super::{Manifest, OfflineError, log_of, scheduled_backups};
 use crate::directory::{Identity, old_number};
 use crate::disk::Disk;
 use crate::store::Shard;
 use outline::{Outline, Position};
+use successor::{Past, Place};
 
-pub(crate) use access::Regained;
+pub(crate) use access::{Evidence, Regained};
 
 type Users = BTreeMap<String, User>;
 
@@ -56,7 +57,7 @@ struct LaterState {
     exact: Position,
     last: Position,
     users: Users,
-    regained: Vec<Regained>,
+    regained: Vec<(Regained, Evidence)>,
     has_other_shards: bool,
 }
 
@@ -111,6 +112,7 @@ impl Comparison {
         if let Some((disk, data)) = replaced {
             comparison.read_old_directories(disk, data);
         }
+        comparison.excuse_successors(disk, backup, replaced);
         Ok(comparison)
     }
 
@@ -118,17 +120,30 @@ impl Comparison {
         !self.users.is_empty()
     }
 
-    /// The access that the restore would give back, each with a place that shows it as taken away.
-    pub(crate) fn regained(&self) -> Vec<(&Regained, &Path)> {
-        let mut found: Vec<(&Regained, &Path)> = Vec::new();
+    /// The access that the restore would give back, each with a place that lacks it. What was surely revoked is first.
+    pub(crate) fn regained(&self) -> Vec<(&Regained, Evidence, &Path)> {
+        let mut all = Vec::new();
         for state in &self.later {
-            for regained in &state.regained {
-                if found.iter().all(|(known, _)| *known != regained) {
-                    found.push((regained, &state.path));
-                }
+            all.extend(state.regained.iter().map(|(access, evidence)| (access, *evidence, &*state.path)));
+        }
+        all.sort_by_key(|(_, evidence, _)| *evidence);
+        let mut found: Vec<(&Regained, Evidence, &Path)> = Vec::new();
+        for (access, evidence, path) in all {
+            if found.iter().all(|(known, ..)| *known != access) {
+                found.push((access, evidence, path));
             }
         }
         found
+    }
+
+    /// The administrators whose newest token the restored cluster would refuse.
+    pub(crate) fn locked_out(&self) -> BTreeSet<&String> {
+        self.later.iter().flat_map(|state| access::locked_out(&self.users, &state.users)).collect()
+    }
+
+    /// Whether this user is an administrator with a token in the restored state.
+    pub(crate) fn has_administrator(&self, name: &str) -> bool {
+        self.users.get(name).is_some_and(|user| user.administers() && !user.tokens.is_empty())
     }
 
     /// The users with a token that the restored cluster would refuse.
@@ -156,18 +171,17 @@ impl Comparison {
         self.replaced_sharded = outline.shard().is_some_and(has_other_shards).then(|| data.to_owned());
         // A node that a restore has left out still has a predecessor, which began at a lower index.
         if self.may_be_later(&identity, origin_of(&self.source)) {
-            self.add(disk, data, &identity, &outline);
+            self.add(data, &identity, &outline);
         }
     }
 
     /// The directory itself no longer shows a revocation after a restore that has accepted it, or left out the users.
     fn read_old_directories(&mut self, disk: &dyn Disk, data: &Path) {
-        for name in disk.list(data).unwrap_or_default().iter().filter(|name| old_number(name).is_some()) {
-            let path = data.join(name);
+        for path in old_directories(disk, data) {
             if let Ok(identity) = Identity::load(disk, &path).map(Identity::into_formed)
                 && self.may_be_later(&identity, origin_of(&self.source) + 1)
             {
-                self.add(disk, &path, &identity, &Outline::of_directory(disk, &path));
+                self.add(&path, &identity, &Outline::of_directory(disk, &path));
             }
         }
     }
@@ -181,7 +195,7 @@ impl Comparison {
         let is_known = cluster == self.source.cluster_id() && self.position.index >= end
             || self.later.iter().any(|state| state.cluster == cluster && state.exact.index >= end);
         if !is_known && self.may_be_later(&manifest.source, 0) {
-            self.add(disk, path, &manifest.source, &Outline::of_backup(disk, path, &manifest, Index::MAX));
+            self.add(path, &manifest.source, &Outline::of_backup(disk, path, &manifest, Index::MAX));
         }
     }
 
@@ -191,7 +205,7 @@ impl Comparison {
             || identity.origin.is_some_and(|origin| origin.index >= origin_min)
     }
 
-    fn add(&mut self, disk: &dyn Disk, path: &Path, identity: &Identity, outline: &Outline) {
+    fn add(&mut self, path: &Path, identity: &Identity, outline: &Outline) {
         let cluster = identity.cluster_id();
         let &Outline { exact, last, is_partial, .. } = outline;
         self.offset_max = self.offset_max.max(outline.offset());
@@ -208,13 +222,10 @@ impl Comparison {
         }
         self.later.retain(|state| state.cluster != cluster || state.last > exact);
         let users = outline.users_since(since, &self.users);
-        let mut regained = Regained::find(&self.users, &users);
-        if !regained.is_empty()
-            && cluster != self.source.cluster_id()
-            && let Some(initial) = initial_users(disk, path, origin_of(identity), self.position.index)
-        {
-            regained = regained.into_iter().filter_map(|access| access.among(&initial)).collect();
-        }
+        let regained = Regained::find(&self.users, &users)
+            .into_iter()
+            .map(|access| (access, Evidence::Revoked))
+            .collect();
         self.later.push(LaterState {
             path: path.to_owned(),
             cluster,
@@ -225,6 +236,19 @@ impl Comparison {
             has_other_shards: outline.shard().is_some_and(has_other_shards),
         });
     }
+
+    /// Drops the access that a successor lacks only because it never had it.
+    fn excuse_successors(&mut self, disk: &dyn Disk, backup: &Path, replaced: Option<(&dyn Disk, &Path)>) {
+        let source = self.source.cluster_id();
+        for state in
+            self.later.iter_mut().filter(|state| state.cluster != source && !state.regained.is_empty())
+        {
+            let past =
+                Past::of(state.cluster, source, self.position.index, &all_places(disk, backup, replaced));
+            state.regained =
+                state.regained.drain(..).filter_map(|(access, _)| access.taken_by(&past)).collect();
+        }
+    }
 }
 
 /// The index after which a cluster's log began.
@@ -232,15 +256,29 @@ fn origin_of(identity: &Identity) -> Index {
     identity.origin.map_or(0, |origin| origin.index)
 }
 
-/// The users with which a successor began after the index `origin`, if it was restored from a state before the entry
-/// `last`. From a later state, it may have inherited a revocation.
-fn initial_users(disk: &dyn Disk, directory: &Path, origin: Index, last: Index) -> Option<Users> {
-    let checkpoints = checkpoints_of(directory);
-    let (header, _) = checkpoint::verify(disk, &checkpoint::path(&checkpoints, origin), origin).ok()?;
-    if restored_entry(&header.terms, origin) >= last {
-        return None;
+fn old_directories(disk: &dyn Disk, data: &Path) -> Vec<PathBuf> {
+    let names = disk.list(data).unwrap_or_default();
+    names.iter().filter(|name| old_number(name).is_some()).map(|name| data.join(name)).collect()
+}
+
+/// The chosen backup, the older and newer ones of its schedule, the replaced directory and its `old-N`.
+fn all_places<'a>(
+    disk: &'a dyn Disk,
+    backup: &Path,
+    replaced: Option<(&'a dyn Disk, &Path)>,
+) -> Vec<Place<'a>> {
+    // If the backup is named by a link, a newer one shows where the schedule is.
+    let member = newer_backups(disk, backup).pop().unwrap_or_else(|| backup.to_owned());
+    let schedule = member.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let others = scheduled_backups(disk, schedule).unwrap_or_default();
+    let backups =
+        [backup].into_iter().chain(others.iter().map(PathBuf::as_path).filter(|path| *path != backup));
+    let mut places = Vec::from_iter(backups.filter_map(|path| Place::of_backup(disk, path)));
+    if let Some((disk, data)) = replaced {
+        places.extend(Place::of_directory(disk, data));
+        places.extend(old_directories(disk, data).iter().filter_map(|path| Place::of_directory(disk, path)));
     }
-    Some(Outline::of_checkpoint(disk, &checkpoints, origin)?.users())
+    places
 }
 
 /// Whether there is a shard besides the first.

@@ -12,7 +12,7 @@ use quorate_protocol::extension::Write;
 use quorate_protocol::user::{self, USERS_MAX, User};
 use quorate_protocol::{Index, Term, parse};
 
-use super::Users;
+use super::{Users, access};
 use crate::checkpoint::{self, Item};
 use crate::disk::Disk;
 use crate::log::inspect::{LogBatchKind, LogItem, inspect};
@@ -34,6 +34,10 @@ type Uncommitted = VecDeque<(Index, Vec<u8>)>;
 #[derive(Default)]
 pub(super) struct Outline {
     store: Store,
+    /// The index of the checkpoint from which it was read, or 0.
+    pub(super) first: Index,
+    /// The users of that checkpoint and all that an entry has written or removed, with all that they have had.
+    pub(super) named: Users,
     /// The last entry in `store`.
     pub(super) exact: Position,
     /// The last entry that was read. If it is beyond `exact`, entries before it are missing.
@@ -47,7 +51,7 @@ pub(super) struct Outline {
 impl Outline {
     /// The state after the entry `end`, or else the newest. It has the same entries as that of a restore.
     pub(super) fn of_backup(disk: &dyn Disk, backup: &Path, manifest: &Manifest, end: Index) -> Self {
-        let mut outline = Self::of_newest_checkpoint(disk, backup);
+        let mut outline = Self::of_newest_checkpoint(disk, backup, end);
         let uncommitted = outline.read_log(disk, backup, end);
         match Later::list(disk, backup, manifest) {
             Ok(Some(later)) => outline.read_later(disk, &later, end),
@@ -59,8 +63,13 @@ impl Outline {
     }
 
     pub(super) fn of_directory(disk: &dyn Disk, directory: &Path) -> Self {
-        let mut outline = Self::of_newest_checkpoint(disk, directory);
-        let uncommitted = outline.read_log(disk, directory, Index::MAX);
+        Self::of_directory_between(disk, directory, Index::MAX, Index::MAX)
+    }
+
+    /// Reads from a checkpoint that is not after `start` up to the entry `end`.
+    pub(super) fn of_directory_between(disk: &dyn Disk, directory: &Path, start: Index, end: Index) -> Self {
+        let mut outline = Self::of_newest_checkpoint(disk, directory, start);
+        let uncommitted = outline.read_log(disk, directory, end);
         outline.apply_uncommitted(&uncommitted);
         outline
     }
@@ -97,14 +106,15 @@ impl Outline {
         users
     }
 
-    fn of_newest_checkpoint(disk: &dyn Disk, directory: &Path) -> Self {
+    fn of_newest_checkpoint(disk: &dyn Disk, directory: &Path, index_max: Index) -> Self {
         let checkpoints = checkpoints_of(directory);
-        let indexes = checkpoint::list(disk, &checkpoints).unwrap_or_default();
+        let mut indexes = checkpoint::list(disk, &checkpoints).unwrap_or_default();
+        indexes.retain(|index| *index <= index_max);
         let newest = indexes.iter().rev().find_map(|index| Self::of_checkpoint(disk, &checkpoints, *index));
         newest.unwrap_or_default()
     }
 
-    pub(super) fn of_checkpoint(disk: &dyn Disk, checkpoints: &Path, index: Index) -> Option<Self> {
+    fn of_checkpoint(disk: &dyn Disk, checkpoints: &Path, index: Index) -> Option<Self> {
         let mut store = Store::default();
         let path = checkpoint::path(checkpoints, index);
         let read = checkpoint::read_below(disk, &path, index, Store::OUTLINE_END, |item| match item {
@@ -114,7 +124,8 @@ impl Outline {
         });
         let position = Position { term: read.ok()?, index };
         store.restored(index);
-        Some(Self { store, exact: position, last: position, ..Self::default() })
+        let outline = Self { store, first: index, exact: position, last: position, ..Self::default() };
+        Some(Self { named: outline.users(), ..outline })
     }
 
     /// Applies the committed entries up to `end`, and returns the others.
@@ -175,12 +186,12 @@ impl Outline {
             self.exact = self.last;
         } else {
             self.is_partial = true;
-            self.note_after_gap(entry);
         }
+        self.note_users(entry);
     }
 
     /// Each write of a user has the whole record, so it shows a revocation without the entries before it.
-    fn note_after_gap(&mut self, entry: &Entry<'_>) {
+    fn note_users(&mut self, entry: &Entry<'_>) {
         let Some(Ok(write)) = entry.any_write().map(|(_, _, bytes)| parse::<Write<'_>>(bytes)) else {
             return;
         };
@@ -188,7 +199,10 @@ impl Outline {
             if let Some(name) = written_key(&step).and_then(user::name_of)
                 && let Ok(user) = user_after(&step)
             {
-                self.after_gap.insert(name.to_owned(), (self.last, user));
+                access::add(&mut self.named, name, &user.clone().unwrap_or_default());
+                if self.exact != self.last {
+                    self.after_gap.insert(name.to_owned(), (self.last, user));
+                }
             }
         }
     }

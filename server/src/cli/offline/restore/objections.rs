@@ -9,7 +9,7 @@ use super::super::input::Input;
 use crate::cli::PROGRAM;
 use crate::cli::report::describe_doubt;
 use crate::node::data_bytes_max;
-use crate::offline::{self, Checked, Comparison, Judgement, OfflineError, Regained, display_bytes};
+use crate::offline::{self, Checked, Comparison, Evidence, Judgement, OfflineError, Regained, display_bytes};
 use crate::settings::Plan;
 
 /// What an objection prevents.
@@ -40,6 +40,11 @@ pub(super) struct Intent<'a> {
 }
 
 impl Intent<'_> {
+    /// Whether the settings are no more than the few flags with which a backup is tested.
+    fn may_be_trial(&self) -> bool {
+        self.plan.server.peers.is_empty()
+    }
+
     /// Compares the state after the entry `last` of `input` with the later ones.
     pub(super) fn compare(&self, input: &Input, last: Index) -> Result<Comparison, OfflineError> {
         let server = &self.plan.server;
@@ -50,6 +55,8 @@ impl Intent<'_> {
 
 pub(super) struct Objections {
     list: Vec<(Weight, String)>,
+    /// What to do about the revoked access in the list.
+    advice: Option<String>,
     /// Whether the new cluster would have users.
     has_users: bool,
 }
@@ -65,7 +72,7 @@ impl Objections {
         let Intent { plan, users, .. } = intent;
         let server = &plan.server;
         let has_users = comparison.has_users() && users != UserChoice::LeaveOut;
-        let mut found = Self { list: Vec::new(), has_users };
+        let mut found = Self { list: Vec::new(), advice: None, has_users };
         if let Some(judgement) = judgement {
             found.add_all(Weight::Warning, judgement.doubt.map(describe_doubt));
             found.compare_members(plan, &judgement.checked);
@@ -73,10 +80,10 @@ impl Objections {
         }
         if offline::was_restored_from(&*server.disk, &server.data, last) {
             let text =
-                "this backup was restored here before, and another restore undoes all writes since then";
+                "this state was restored here before, and another restore undoes all writes since then";
             found.add(Weight::Warning, text);
         }
-        found.list.extend(compare_shards(plan.shard, comparison));
+        found.list.extend(compare_shards(intent, comparison));
         match users {
             UserChoice::RefuseRevoked => found.compare_users(comparison, Weight::Refusal),
             UserChoice::AcceptRevoked => found.compare_users(comparison, Weight::Note),
@@ -118,6 +125,9 @@ impl Objections {
                 Weight::Refusal => "refused: ",
             };
             message::say(PROGRAM, format_args!("{label}{text}"));
+        }
+        if let Some(advice) = &self.advice {
+            message::say(PROGRAM, advice);
         }
         self.list.last().map_or(Weight::Note, |(weight, _)| *weight)
     }
@@ -165,27 +175,41 @@ impl Objections {
                 format!("the newer tokens of these users will not work after the restore: {names}"),
             );
         }
+        for name in comparison.locked_out() {
+            let whose =
+                if comparison.has_administrator(name) { "that user's" } else { "another administrator's" };
+            let text = format!(
+                "the newest token of the administrator {name:?} will not work, so you need {whose} token from the time \
+                 of the restored state, or --without-users"
+            );
+            self.add(Weight::Note, text);
+        }
         let regained = comparison.regained();
-        if regained.is_empty() {
-            return;
-        }
-        for (access, path) in &regained {
-            self.add(weight, format!("{access}, unlike in the later state in {}", path.display()));
-        }
-        let remedy = match regained[0].0 {
+        let Some(&(first, evidence, _)) = regained.first() else { return };
+        self.add_all(
+            weight,
+            regained.iter().map(|(access, evidence, path)| access.describe(*evidence, path)),
+        );
+        let remedy = match first {
             Regained::OpenCluster => "add the users again with 'quorate users add'",
             Regained::User { .. } | Regained::Part { .. } => {
                 "take it away again with 'quorate users remove', 'deny', or 'new-token' and then 'new-token --drop-old'"
             }
         };
-        let text = match weight {
-            Weight::Refusal => format!(
-                "this gives back access that was taken away. Restore a later state, or add --accept-revoked on every \
-                 node, and as soon as they run, {remedy}"
-            ),
-            _ => format!("this gives back access that was taken away. As soon as the nodes run, {remedy}"),
+        let effect = match evidence {
+            Evidence::Revoked => "the restore gives back access that was taken away",
+            Evidence::Lacking => "the restore may give back access that was taken away",
         };
-        self.add(weight, text);
+        self.advice = Some(match (weight, evidence) {
+            (Weight::Refusal, Evidence::Revoked) => format!(
+                "{effect}. Restore a later state, or add --accept-revoked on every node, and as soon as they run, {remedy}"
+            ),
+            (Weight::Refusal, Evidence::Lacking) => format!(
+                "{effect}. Add --accept-revoked on every node. If the audit log shows a revocation, {remedy}"
+            ),
+            (_, Evidence::Revoked) => format!("{effect}. As soon as the nodes run, {remedy}"),
+            (_, Evidence::Lacking) => format!("{effect}. If the audit log shows a revocation, {remedy}"),
+        });
     }
 }
 
@@ -195,48 +219,49 @@ fn checkpoint_bytes(backup: &Checked) -> u64 {
     intact.map(|whole| whole.bytes).max().unwrap_or(0)
 }
 
-/// `setting` is `--shard`. It is 1 if it is left out, so only another number shows what the operator means.
-fn compare_shards(setting: ShardId, comparison: &Comparison) -> Option<(Weight, String)> {
-    let Some(restored) = comparison.shard else {
-        return object_to_unsharded(setting, comparison).map(|text| (Weight::Warning, text));
-    };
+/// `--shard` is 1 if it is left out, so only another number shows what the operator means.
+fn compare_shards(intent: Intent<'_>, comparison: &Comparison) -> Option<(Weight, String)> {
+    let setting = intent.plan.shard;
+    let Some(restored) = comparison.shard else { return object_to_unsharded(setting, comparison) };
     let id = restored.id;
     let (weight, text) = match comparison.replaced_shard {
-        _ if setting != 1 && setting != id => (
-            Weight::Refusal,
-            format!("--shard is {setting}: use a backup of that shard, or correct the setting"),
-        ),
-        Some(replaced) if replaced.id != id && setting == 1 => (
-            Weight::Refusal,
-            format!(
-                "the data directory has shard {}: use a backup of that shard, or restore into an empty directory",
-                replaced.id
-            ),
-        ),
-        Some(replaced) if replaced.id != id => {
-            (Weight::Warning, format!("the data directory has shard {}", replaced.id))
+        _ if setting != 1 && setting != id => {
+            (Weight::Refusal, format!("--shard is {setting}: use a backup of shard {setting}"))
         }
+        Some(replaced) if replaced.id != id => (
+            if setting == 1 { Weight::Refusal } else { Weight::Warning },
+            format!("the data directory has shard {0}: use a backup of shard {0}", replaced.id),
+        ),
         Some(replaced) if replaced.origin != restored.origin => {
             (Weight::Warning, format!("the data directory has shard {id} of another sharded cluster"))
         }
-        None if setting != id => {
-            (Weight::Warning, format!("the settings are those of shard 1, as they lack --shard {id}"))
-        }
+        None if setting != id => (
+            if intent.may_be_trial() { Weight::Warning } else { Weight::Refusal },
+            format!(
+                "the settings are those of shard 1: use a backup of shard 1. Only if this node belongs to shard {id}, \
+                 set --shard {id}"
+            ),
+        ),
         Some(_) | None => return None,
     };
     Some((weight, format!("the backup is of shard {id}, but {text}")))
 }
 
-/// This is no refusal, because the operator may take the whole cluster back to before its sharding.
-fn object_to_unsharded(setting: ShardId, comparison: &Comparison) -> Option<String> {
-    if setting != 1 {
-        return Some(format!(
-            "--shard is {setting}, but this state is of no shard: it is from before the sharding, or of another cluster"
-        ));
+fn object_to_unsharded(setting: ShardId, comparison: &Comparison) -> Option<(Weight, String)> {
+    let shard =
+        if setting == 1 { comparison.replaced_shard.map_or(1, |replaced| replaced.id) } else { setting };
+    if shard != 1 {
+        let text = format!(
+            "this node belongs to shard {shard}, but this state is of no shard, as it is from before the sharding or of \
+             another cluster: use a backup of shard {shard}"
+        );
+        return Some((Weight::Refusal, text));
     }
-    Some(format!(
+    // This is no refusal, because the operator may take the whole cluster back to before its sharding.
+    let text = format!(
         "this state is from before the sharding that {} shows, so it would answer for all keys beside the other shards: \
          restore a later state, or stop all other shards for good",
         comparison.sharded_in()?.display()
-    ))
+    );
+    Some((Weight::Warning, text))
 }
