@@ -12,7 +12,9 @@
 //!
 //! - Only later entries are removed here, never a full backup. The oldest go first, whichever cluster they are of.
 //! - Those of the newest good backup go last: for a full backup, or if the node would be low on disk.
-//! - Nothing is removed for a full backup that would not fit even then.
+//! - They stay if they are the only copy of their writes.
+//! - Nothing is removed in vain: for a node that does not run, for a lack that it would hardly reduce, or for a full
+//!   backup that would be doubtful, cannot be read, or would not fit even then.
 
 mod node;
 mod share;
@@ -24,14 +26,17 @@ use tracing::warn;
 
 use super::archive::{LATER, has_later_entries};
 use super::backup::target::Target;
-use super::{Backups, Manifest, OfflineError, Original, display_bytes};
-use crate::directory::failed;
+use super::{Backups, Doubt, Manifest, OfflineError, Original, display_bytes};
+use crate::directory::{DirectoryError, SharedLock, failed};
 use crate::disk::{CutDisk, Disk};
 use crate::log::SEGMENT_BYTES;
 use node::NodeSpace;
 pub(super) use share::Share;
 
 const BLOCK_BYTES: u64 = 4096;
+
+/// Entries stay if the lack is more than this many times their size. Something else has then filled the disk.
+const LACK_FACTOR_MAX: u64 = 4;
 
 /// The space for the backups of one node.
 #[derive(Clone, Copy)]
@@ -54,13 +59,27 @@ impl<'a> Room<'a> {
     /// Like [`give_back`](Self::give_back), and returns the disk for a pass. If even the newest entries had to go, that
     /// is full.
     pub(super) fn share_after_giving_back(&self) -> Result<Share, OfflineError> {
-        let node = self.sharing_node();
-        let share = self.share_beside(node.as_ref());
+        let Some(node) = self.sharing_node() else { return Ok(self.share_beside(None)) };
+        if !self.is_node_running() {
+            // Its last entries may be all that remains of it. They only leave it the space to accept writes again.
+            return Ok(Share::new(self.disk(), node.left_for_backup(node.growth_max())));
+        }
+        let share = self.share_beside(Some(&node));
         let left_before = share.left_bytes();
-        while share.left_bytes() < 0 && self.remove_oldest(&share)? {}
+        let older = self.older_with_entries();
+        if self.would_relieve(&older, -left_before) {
+            self.remove_until(&older, -left_before).map(|bytes| share.add(bytes))?;
+        }
         let freed = share.left_bytes() - left_before;
-        if node.is_some_and(|node| node.above_minimum() + freed < 0) {
-            self.with_entries().iter().try_for_each(|name| self.remove_entries(name).map(drop))?;
+        // If the node stays low on disk in any case, it may still get the space to accept writes.
+        let lacks = [node.above_minimum(), node.left_for_backup(node.growth_max())].map(|left| -left - freed);
+        let relieved_by = |names: &[String]| lacks.into_iter().find(|lack| self.would_relieve(names, *lack));
+        let mut names = self.with_entries();
+        if relieved_by(&names).is_some() && !self.has_node_its_writes() {
+            names = self.older_with_entries();
+        }
+        if let Some(lack) = relieved_by(&names) {
+            self.remove_until(&names, lack)?;
         }
         Ok(share)
     }
@@ -70,11 +89,14 @@ impl<'a> Room<'a> {
         self.share_beside(self.sharing_node().as_ref())
     }
 
-    /// Removes the oldest later entries, unless they are those of the newest backup. Returns whether there were any.
+    /// Removes the oldest later entries so that a pass can write, but not those of the newest backup. Returns whether it
+    /// has removed any.
     pub(super) fn remove_oldest(&self, share: &Share) -> Result<bool, OfflineError> {
-        let newest = self.newest();
-        let oldest = self.with_entries().into_iter().find(|name| Some(name) != newest.as_ref());
-        let Some(oldest) = oldest else { return Ok(false) };
+        // What is left after giving back would not end this lack.
+        if share.left_bytes() < 0 {
+            return Ok(false);
+        }
+        let Some(oldest) = self.older_with_entries().into_iter().next() else { return Ok(false) };
         share.add(self.remove_entries(&oldest)?);
         Ok(true)
     }
@@ -147,20 +169,14 @@ impl<'a> Room<'a> {
 
     /// Sees to it that the node accepts writes beside another full backup, or fails.
     fn protect_node(&self) -> Result<(), OfflineError> {
-        let mut lack = lack_beside_backup(&self.disk(), self.from, self.backups.directory())?;
+        let lack = lack_beside_backup(&self.disk(), self.from, self.backups.directory())?;
         if lack == 0 {
             return Ok(());
         }
-        if self.entry_bytes() < lack {
+        if self.entry_bytes() < lack || !self.is_node_running() || self.backup_worth_entries()?.is_none() {
             return Err(node_would_stop(self.backups.directory(), lack));
         }
-        for name in self.with_entries() {
-            lack = lack.saturating_sub(self.remove_entries(&name)?);
-            if lack == 0 {
-                break;
-            }
-        }
-        Ok(())
+        self.remove_until(&self.with_entries(), lack.cast_signed()).map(drop)
     }
 
     /// Removes later entries until a full backup fits. Returns false, and removes nothing, if all of them would not be
@@ -170,10 +186,7 @@ impl<'a> Room<'a> {
         if candidates.is_empty() {
             return Ok(false);
         }
-        let needed = backup_bytes(&self.disk(), self.from)?;
-        if !self.backups.has_room_for(needed.saturating_sub(self.entry_bytes())) {
-            return Ok(false);
-        }
+        let Some(needed) = self.backup_worth_entries()? else { return Ok(false) };
         for name in candidates {
             self.remove_entries(&name)?;
             if self.backups.has_room_for(needed) {
@@ -181,6 +194,49 @@ impl<'a> Room<'a> {
             }
         }
         Ok(true)
+    }
+
+    /// The size of a full backup, if it would be a good one, and would fit without the later entries. This reads all that
+    /// the backup does, so it fails on a damaged log.
+    fn backup_worth_entries(&self) -> Result<Option<u64>, OfflineError> {
+        if Original::find(&self.disk(), self.from)?.doubt.is_some_and(Doubt::is_fault) {
+            return Ok(None);
+        }
+        let needed = backup_bytes(&self.disk(), self.from)?;
+        Ok(self.backups.has_room_for(needed.saturating_sub(self.entry_bytes())).then_some(needed))
+    }
+
+    /// Whether the node's own files still have all that it has committed. This reads them.
+    fn has_node_its_writes(&self) -> bool {
+        let disk = self.disk();
+        let is_trusted = Original::find(&disk, self.from)
+            .is_ok_and(|node| node.doubt.is_none_or(|doubt| doubt == Doubt::CutOff || !doubt.is_fault()));
+        is_trusted && backup_bytes(&disk, self.from).is_ok()
+    }
+
+    /// A restore holds the same lock as a node, and may be reading the later entries.
+    fn is_node_running(&self) -> bool {
+        match SharedLock::take(&self.disk(), self.from) {
+            Err(DirectoryError::InUse { holder, .. }) => !holder.contains("restore"),
+            _ => false,
+        }
+    }
+
+    /// Whether there is a lack, and the entries of these backups are a real share of it.
+    fn would_relieve(&self, names: &[String], lack: i64) -> bool {
+        lack > 0 && self.entry_bytes_of_all(names).saturating_mul(LACK_FACTOR_MAX) >= lack.cast_unsigned()
+    }
+
+    /// Removes the entries of one backup after the other until the lack has ended. Returns the space that they took.
+    fn remove_until(&self, names: &[String], lack: i64) -> Result<u64, OfflineError> {
+        let mut freed: u64 = 0;
+        for name in names {
+            if freed.cast_signed() >= lack {
+                break;
+            }
+            freed += self.remove_entries(name)?;
+        }
+        Ok(freed)
     }
 
     fn share_beside(&self, node: Option<&NodeSpace>) -> Share {
@@ -208,8 +264,19 @@ impl<'a> Room<'a> {
         names
     }
 
+    fn older_with_entries(&self) -> Vec<String> {
+        let newest = self.newest();
+        let mut names = self.with_entries();
+        names.retain(|name| Some(name) != newest.as_ref());
+        names
+    }
+
     fn entry_bytes(&self) -> u64 {
-        self.with_entries().iter().map(|name| self.entry_bytes_of(name)).sum()
+        self.entry_bytes_of_all(&self.with_entries())
+    }
+
+    fn entry_bytes_of_all(&self, names: &[String]) -> u64 {
+        names.iter().map(|name| self.entry_bytes_of(name)).sum()
     }
 
     fn entry_bytes_of(&self, name: &str) -> u64 {

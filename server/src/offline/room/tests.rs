@@ -12,12 +12,12 @@ use quorate_protocol::request::{Mutation, Write};
 use tempfile::TempDir;
 
 use super::*;
-use crate::directory::BACKUP;
+use crate::directory::{BACKUP, DIVERGED, DirectoryLock};
 use crate::disk::{Cut, DiskFile, RealDisk};
 use crate::log::{Log, LogSettings};
 use crate::node::DiskNeeds;
 use crate::offline::archive::{Archiver, Clock, PassError};
-use crate::offline::tests::{five, node_of};
+use crate::offline::tests::{batch_of, five, node_of};
 use crate::offline::{check, log_of};
 
 const MIB: u64 = 1 << 20;
@@ -102,6 +102,8 @@ struct Node {
     _directory: TempDir,
     data: PathBuf,
     log: Log,
+    /// The node runs as long as it has this.
+    lock: Option<DirectoryLock>,
 }
 
 impl Node {
@@ -110,7 +112,18 @@ impl Node {
         let data = directory.path().join("data");
         let settings = LogSettings { segment_bytes: 64 << 10, ..LogSettings::default() };
         let (log, _) = Log::open(Arc::new(RealDisk), log_of(&data), settings, 0).unwrap();
-        Self { _directory: directory, data, log }
+        let lock = Some(DirectoryLock::take_for(&RealDisk, &data, "node 1").unwrap());
+        Self { _directory: directory, data, log, lock }
+    }
+
+    fn damage_log(&self) {
+        let batch = batch_of(&self.data, 3);
+        let segment = RealDisk.open(&log_of(&self.data).join("00000000000000000001.log")).unwrap();
+        segment.write_all_at(&vec![0; (batch.end - batch.start) as usize], batch.start).unwrap();
+    }
+
+    fn diverge(&self) {
+        fs::write(self.data.join(DIVERGED), "").unwrap();
     }
 
     /// Commits a value of 256 KiB for each of these keys.
@@ -248,6 +261,81 @@ fn an_idle_archive_gives_its_oldest_entries_back_when_the_node_needs_the_space()
     site.leave_usable(needs().not_low - MIB);
     assert!(site.finds_disk_full() && !site.room().has_room_for_extra_backup(1).unwrap());
     assert_eq!(site.have_entries(names), [false; 3]);
+}
+
+#[test]
+fn entries_stay_if_they_are_little_of_what_the_node_lacks() {
+    let mut site = Site::new(true);
+    let former = site.back_up_with_entries();
+    site.node = Node::new(12);
+    let newest = site.back_up_with_entries();
+    site.leave_usable(needs().not_low - 30 * MIB);
+    assert!(site.finds_disk_full());
+    assert_eq!(site.have_entries([&former, &newest]), [true; 2]);
+
+    site.leave_usable(needs().not_low - MIB / 2);
+    site.room().give_back().unwrap();
+    assert_eq!(site.have_entries([&former, &newest]), [false, true]);
+
+    site.leave_usable(needs().not_low - 3 * MIB);
+    site.room().give_back().unwrap();
+    assert_eq!(site.have_entries([&newest]), [false]);
+}
+
+#[test]
+fn entries_go_if_the_node_then_accepts_writes_although_it_stays_low_on_disk() {
+    let mut site = Site::new(true);
+    let backup = site.back_up_with_entries();
+    let bytes = site.node.bytes();
+    site.leave_usable(DiskNeeds::of(bytes, bytes).writable - MIB / 2);
+    site.room().give_back().unwrap();
+    assert_eq!(site.have_entries([&backup]), [false]);
+}
+
+#[test]
+fn a_node_that_does_not_run_costs_no_entries_and_its_last_ones_are_copied() {
+    let mut site = Site::new(true);
+    let [first, second] = [(); 2].map(|()| site.back_up_with_entries());
+    site.inflate(&first, 100 * MIB);
+    site.node.write(0..1);
+    site.node.lock = None;
+    site.leave_usable(needs().not_low - MIB);
+    let before = site.room().entry_bytes_of(&second);
+    site.archiver().pass().unwrap();
+    assert!(site.room().entry_bytes_of(&second) > before);
+
+    site.leave_free(0);
+    assert!(site.finds_disk_full() && site.back_up().unwrap_err().is_disk_full());
+    let _restore = DirectoryLock::take_for(&RealDisk, &site.node.data, "restore or recover").unwrap();
+    site.room().give_back().unwrap();
+    assert_eq!(site.have_entries([&first, &second]), [true; 2]);
+}
+
+#[test]
+fn the_newest_entries_stay_if_the_node_no_longer_has_their_writes() {
+    for harm in [Node::damage_log, Node::diverge] {
+        let mut site = Site::new(true);
+        let [first, second] = [(); 2].map(|()| site.back_up_with_entries());
+        harm(&site.node);
+        site.leave_usable(needs().not_low - 3 * MIB);
+        site.room().give_back().unwrap();
+        assert_eq!(site.have_entries([&first, &second]), [false, true]);
+    }
+}
+
+#[test]
+fn no_entries_go_for_a_full_backup_that_would_fail_or_be_doubtful() {
+    for harm in [Node::damage_log, Node::diverge] {
+        for is_shared in [true, false] {
+            let mut site = Site::new(is_shared);
+            let backup = site.back_up_with_entries();
+            site.inflate(&backup, 20 * MIB);
+            harm(&site.node);
+            site.leave_free(0);
+            site.back_up().unwrap_err();
+            assert_eq!(site.have_entries([&backup]), [true]);
+        }
+    }
 }
 
 #[test]
