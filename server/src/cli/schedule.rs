@@ -148,10 +148,7 @@ impl Job<'_> {
     fn back_up(&mut self, cause: BackupCause, now: u64) -> bool {
         let Self { disk, backups, from, options: Options { every, keep, .. }, .. } = *self;
         let begun = Instant::now();
-        let newest = || match backups.newest(from) {
-            Some((name, _)) => format!("The newest good one is {name}"),
-            None => "There is no good one".to_owned(),
-        };
+        let newest = || backups.describe_newest(from);
         if let Some((name, doubt)) = backups.still_doubtful(from, now.saturating_sub(every.as_secs())) {
             warn!("a backup would be no better than {name}: {doubt}. {}", newest());
             return false;

@@ -83,10 +83,10 @@ pub enum DirectoryError {
         /// Text for the message: that the machine has restarted, or why a restart cannot be ruled out.
         why: &'static str,
     },
-    /// `quorate-server restore` or `recover` was interrupted while it made the directory.
+    /// `quorate-server restore` or `recover` has not finished the directory.
     #[error(
-        "{} is incomplete, because 'quorate-server restore' or 'recover' was interrupted or has failed: {}run that \
-         command again",
+        "{} is incomplete, because 'quorate-server restore' or 'recover' was interrupted, has failed, or is still \
+         running: if the directory is incomplete after its end, {}run that command again",
         path.display(),
         if path.join(super::RESTORE_TEMPORARY).exists() { "remove this directory, and " } else { "" }
     )]

@@ -165,6 +165,14 @@ impl Backups {
         Some((newest.name, newest.manifest.unix_seconds))
     }
 
+    /// Says which backup [`newest`](Self::newest) finds.
+    pub(crate) fn describe_newest(&self, from: &Path) -> String {
+        match self.newest(from) {
+            Some((name, _)) => format!("The newest good one is {name}"),
+            None => "There is no good one of this cluster yet".to_owned(),
+        }
+    }
+
     /// The good backups of the cluster that the data directory `from` belongs to, oldest first. If `from` cannot be
     /// read, the backups of all clusters count.
     pub(super) fn good(&self, from: &Path) -> Vec<Finished> {
@@ -249,6 +257,13 @@ impl Backups {
         let name = next_name(now, last.map(String::as_str));
         let unfinished = self.hidden_path(&name);
         let mut original = Original::find(&disk, from)?;
+        // It has nothing that its own backup lacks, and no later backup may be of the same directory to replace this one.
+        if original.identity.origin.is_some() && !original.identity.formed {
+            return Err(OfflineError::Damaged(format!(
+                "{} is restored, but its new cluster has not formed yet: start all its nodes",
+                from.display()
+            )));
+        }
         original.unix_seconds = now;
         let made = original.copy_to(&unfinished)?;
         let checked = check(&disk, &unfinished)?;
@@ -401,6 +416,7 @@ mod tests {
     use std::os::unix::fs::FileExt;
 
     use quorate_protocol::Incarnation;
+    use quorate_protocol::handshake::Origin;
     use tempfile::TempDir;
 
     use super::super::tests::{append, batch_of, five, node, node_of};
@@ -500,6 +516,32 @@ mod tests {
         assert_eq!(backups.newest(&data), Some((first, NOW)));
         assert_eq!(backups.newest(&other), Some((second.clone(), NOW + 120)));
         assert_eq!(backups.newest(Path::new("absent")), Some((second, NOW + 120)));
+    }
+
+    #[test]
+    fn a_restored_directory_gets_no_backup_before_its_cluster_has_formed() {
+        let directory = node(five);
+        let backups = open(&directory, Cut::default()).unwrap();
+        let (former, _) = backups.add(&directory.path().join("data"), 1, NOW).unwrap();
+        let restored = node_of(Incarnation(12), five);
+        let restored = restored.path().join("data");
+        let mut identity = Identity::load(&RealDisk, &restored).unwrap().into_formed();
+        identity.origin = Some(Origin { index: 0, hash: [1; 32] });
+        Identity { formed: false, ..identity.clone() }.store(&RealDisk, &restored).unwrap();
+        let error = backups.add(&restored, 1, NOW).unwrap_err().to_string();
+        assert!(error.contains("has not formed yet"), "{error}");
+        assert_eq!(listed(&directory), [former]);
+        assert_eq!(backups.describe_newest(&restored), "There is no good one of this cluster yet");
+
+        identity.store(&RealDisk, &restored).unwrap();
+        let (name, _) = backups.add(&restored, 1, NOW).unwrap();
+        assert!(backups.describe_newest(&restored).ends_with(&name));
+    }
+
+    #[test]
+    fn a_restore_that_may_still_run_is_not_said_to_have_failed() {
+        let said = DirectoryError::RestoreUnfinished { path: "data".into() }.to_string();
+        assert!(said.contains("is still running: if the directory is incomplete after its end"), "{said}");
     }
 
     #[test]
