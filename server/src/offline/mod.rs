@@ -215,8 +215,8 @@ pub(crate) fn refuse_unless_empty(
     refuse_inside(from, directory)?;
     match disk.list(directory) {
         Ok(names) if names.iter().any(|name| name == RESTORE_TEMPORARY) => wrong_use(format!(
-            "{} is incomplete, because 'quorate-server restore' or 'recover' was interrupted: remove this directory, \
-             and run that command again",
+            "{} is incomplete, because 'quorate-server restore' or 'recover' was interrupted: unless that is still \
+             running, remove this directory, and run it again",
             directory.display()
         )),
         Ok(names)

@@ -488,6 +488,8 @@ fn the_backup_of_another_shard_is_refused() {
     // Without a setting or a directory, this may be a trial. If it was a mistake, it can be corrected.
     let advice = "the settings are those of shard 1: use a backup of shard 1";
     assert_says(directory, 1, &restore("two", "new --dry-run"), advice);
+    shell(directory, 0, "echo 'quorum = 1' >node.toml");
+    assert_refused(directory, &restore("two", "new --config node.toml"), advice);
     let pair = "new --id 1 --quorum 1 --replica 1=127.0.0.1:1 --replica 2=127.0.0.1:2";
     assert_refused(directory, &restore("two", pair), advice);
     shell(directory, 0, &restore("two", &format!("{pair} --shard 2")));

@@ -99,7 +99,7 @@ pub(super) fn run(
         (false, true) => UserChoice::AcceptRevoked,
         (false, false) => UserChoice::RefuseRevoked,
     };
-    let intent = Intent { plan: &plan, users, in_place };
+    let intent = Intent { plan: &plan, users, in_place, has_settings_file: config.is_some() };
     if dry_run {
         // A file has all settings of the node. Flags may be only those that matter to a restore.
         return check_only(disk, &backup, wanted, intent, config.is_some());

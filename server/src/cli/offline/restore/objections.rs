@@ -37,12 +37,13 @@ pub(super) struct Intent<'a> {
     pub(super) plan: &'a Plan,
     pub(super) users: UserChoice,
     pub(super) in_place: bool,
+    pub(super) has_settings_file: bool,
 }
 
 impl Intent<'_> {
     /// Whether the settings are no more than the few flags with which a backup is tested.
     fn may_be_trial(&self) -> bool {
-        self.plan.server.peers.is_empty()
+        !self.has_settings_file && self.plan.server.peers.is_empty()
     }
 
     /// Compares the state after the entry `last` of `input` with the later ones.
