@@ -72,7 +72,7 @@ impl NodeSpace {
         let mut left = self.above(planned).min(self.above_minimum());
         if left < SMALL_ARCHIVE_BYTES {
             let taken = archive_bytes().cast_signed();
-            // With only half of the rest, the archive need not give way as soon as the node grows.
+            // With only half of the rest, the archive need not shrink as soon as the node grows.
             left = left.max(SMALL_ARCHIVE_BYTES.min((self.above_minimum() + taken).div_euclid(2)) - taken);
         }
         // The node's optional files count as usable, but it takes seconds to remove them.
