@@ -79,10 +79,12 @@ pub enum ProblemKind {
     DiskLow = 20,
     /// The node's last checkpoint has failed, so its log grows.
     CheckpointFails = 21,
-    /// One cluster has taken over from another, and nodes of both run.
+    /// Two clusters run in the place of one, usually after a takeover.
     SplitBrain = 22,
     /// The node leads, and voting followers have no disk space for more data. The problem is about those followers.
     FollowerDiskFull = 23,
+    /// The node began a new cluster while an existing one had it as a member, so it neither serves nor votes.
+    SecondCluster = 24,
     /// A kind of problem that only a later release knows.
     // Serde needs this variant last, and numbers them by position. The discriminant stays as it was released.
     #[serde(other)]

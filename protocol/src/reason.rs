@@ -9,7 +9,6 @@
 
 use std::num::NonZeroUsize;
 
-use crate::NodeId;
 use crate::handshake::HelloRefusal;
 use crate::health::Problem;
 use crate::response::{Obstacle, Refusal};
@@ -245,13 +244,10 @@ pub fn unknown_operation() -> Refusal {
 /// Marks the refusal [`split_brain`]. Earlier releases could not decode a new variant of [`HelloRefusal`].
 const SPLIT_BRAIN: &str = "split brain: ";
 
-/// The refusal with which `node` answers a member of the cluster that it has taken over from.
+/// The refusal with which a node answers a member of the cluster in whose place its own runs.
 #[doc(hidden)]
-pub fn split_brain(node: NodeId) -> HelloRefusal {
-    HelloRefusal::OtherSettings(format!(
-        "{SPLIT_BRAIN}node {node} has taken over as a new cluster, which gets no writes of the old one. Stop the \
-         old nodes, or node {node} if that was a drill"
-    ))
+pub fn split_brain(explanation: &str) -> HelloRefusal {
+    HelloRefusal::OtherSettings(format!("{SPLIT_BRAIN}{explanation}"))
 }
 
 /// The explanation for the operator, if `message` quotes the refusal [`split_brain`].

@@ -9,8 +9,9 @@
 //! DIR/members, members-b the members and the quorum, in two copies            members.rs
 //! DIR/joined             what a node was told when it joined its cluster      joined.rs
 //! DIR/boot               exists while a node with durability=os runs (R30)    boot.rs
-//! DIR/diverged           exists if the node differs from a majority (R31)     divergence.rs
-//! DIR/checksum           the checksum of the entries in the checkpoints (R31) divergence.rs
+//! DIR/diverged           exists if the node differs from a majority (R31)     marks.rs
+//! DIR/second-cluster     exists if the node began a second cluster (R26)      marks.rs
+//! DIR/checksum           the checksum of the entries in the checkpoints (R31) checksum.rs
 //! DIR/versions           the protocol versions of the other members           versions.rs
 //! DIR/contact            for how long the node has not been current           contact.rs
 //! DIR/recovered          the clusters that this one has taken over from       recovered.rs
@@ -40,14 +41,15 @@
 //! have lost acknowledged entries, its directory is refused, and not turned into that of a new replica (R30).
 
 mod boot;
+mod checksum;
 mod contact;
-mod divergence;
 mod error;
 mod held;
 mod identity;
 mod joined;
 mod lock;
 pub(crate) mod log_names;
+mod marks;
 mod members;
 mod recovered;
 mod replacement;
@@ -72,11 +74,12 @@ pub(crate) use identity::{store_extended, store_upgraded};
 pub use joined::create_joined;
 pub(crate) use joined::{JoinedCluster, load_joined};
 pub use lock::DirectoryLock;
+pub use marks::Mark;
 pub use vote::{DamagedCopy, VoteFile};
 
 pub(crate) use boot::check as check_boot;
+pub(crate) use checksum::{MARKS_MAX, load_checksum, store_checksum};
 pub(crate) use contact::{CONTACT_INTERVAL, ContactFile, time_behind};
-pub(crate) use divergence::{MARKS_MAX, is_diverged, load_checksum, store_checksum, store_diverged};
 pub(crate) use error::failed;
 pub(crate) use held::{forget_held, load_held, remove_damaged, set_log_aside, store_held};
 pub(crate) use lock::{LockLocation, SharedLock};
@@ -104,6 +107,7 @@ pub(crate) const BOOT_TEMPORARY: &str = "boot.tmp";
 pub(crate) const CHECKSUM: &str = "checksum";
 pub(crate) const CHECKSUM_TEMPORARY: &str = "checksum.tmp";
 pub(crate) const DIVERGED: &str = "diverged";
+pub(crate) const SECOND_CLUSTER: &str = "second-cluster";
 pub(crate) const VERSIONS: &str = "versions";
 pub(crate) const VERSIONS_TEMPORARY: &str = "versions.tmp";
 const CONTACT: &str = "contact";
@@ -142,6 +146,7 @@ pub(crate) const DATA_NAMES: &[&str] = &[
     CHECKSUM,
     CHECKSUM_TEMPORARY,
     DIVERGED,
+    SECOND_CLUSTER,
     VERSIONS,
     VERSIONS_TEMPORARY,
     CONTACT,

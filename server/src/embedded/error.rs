@@ -35,6 +35,9 @@ pub enum ErrorKind {
     Stopped,
     /// A thread of the node has panicked.
     Panic,
+    /// The node began a new, empty cluster, although an existing one has it as a member. It has probably lost its
+    /// directory, and [`Builder::members`](super::Builder::members) lacks the members that were added since.
+    SecondCluster,
     /// Any other cause, such as a limit of the process.
     Other,
 }

@@ -70,17 +70,20 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::NotReady`] after `timeout`, with what the node waits for. If the node has ended, its error, or
-    /// [`ErrorKind::Stopped`].
+    /// [`ErrorKind::NotReady`] after `timeout`, with what the node waits for. Its [`failure`](Self::failure), if it
+    /// has one, or [`ErrorKind::Stopped`].
     pub async fn ready(&self, timeout: Duration) -> Result<(), Error> {
         let began = Instant::now();
         let ended = async {
-            self.ended().await?;
+            self.released().await?;
             Err(Error::new(ErrorKind::Stopped, "the node was stopped"))
         };
         let ready = async {
             loop {
                 let obstacles = self.background.inquirer.obstacles().await;
+                if let Some(error) = self.second_cluster() {
+                    return Err(error);
+                }
                 if obstacles.is_empty() {
                     return Ok(());
                 }
@@ -111,11 +114,23 @@ impl Node {
     /// Waits until the node has ended. Another node can then use its ports and its directory, unless the disk hangs: the
     /// directory then stays locked until the disk answers.
     ///
+    /// If the node has begun a second cluster, this stops it. Otherwise it would go on answering `quorate status`.
+    ///
     /// # Errors
     ///
     /// The cause, unless the node has stopped cleanly on request. Each call returns it again.
     pub async fn ended(&self) -> Result<(), Error> {
-        let result = self.background.ended().await.as_ref().copied().map_err(Error::of_failure);
+        let stopping = async {
+            self.background.inquirer.second_cluster.wait().await;
+            self.background.begin_stop();
+            future::pending().await
+        };
+        future::or(self.released(), stopping).await
+    }
+
+    async fn released(&self) -> Result<(), Error> {
+        self.background.ended().await;
+        let result = self.failure().map_or(Ok(()), Err);
         let began = Instant::now();
         while !self.background.is_released() {
             if began.elapsed() >= RELEASE_TIMEOUT {
@@ -126,9 +141,14 @@ impl Node {
         result
     }
 
-    /// Why the node has failed, without waiting. `None` while it runs, and after a clean stop.
+    /// Why the node has failed, without waiting. `None` while it works, and after a clean stop.
     pub fn failure(&self) -> Option<Error> {
-        self.background.result()?.as_ref().err().map(Error::of_failure)
+        self.second_cluster().or_else(|| self.background.result()?.as_ref().err().map(Error::of_failure))
+    }
+
+    fn second_cluster(&self) -> Option<Error> {
+        let reason = self.background.inquirer.second_cluster.get()?;
+        Some(Error::new(ErrorKind::SecondCluster, reason))
     }
 }
 
@@ -143,6 +163,7 @@ impl Drop for Node {
         // The application has had its chance to learn of an earlier failure.
         if self.background.result().is_none()
             && let Err(error) = future::block_on(self.stop())
+            && error.kind() != ErrorKind::SecondCluster
         {
             tracing::error!("the node did not stop cleanly: {error}");
         }

@@ -278,10 +278,9 @@ impl Effects for IoEffects {
         self.writer.store_vote("record the leadership in", move |vote| vote.store_led(hard_state))
     }
 
-    fn store_diverged(&mut self) -> Result<(), DirectoryError> {
+    fn store_mark(&mut self, mark: directory::Mark) -> Result<(), DirectoryError> {
         let (disk, directory) = (self.writer.disk.clone(), self.writer.directory.clone());
-        self.writer
-            .store("record the difference in", move || directory::store_diverged(&*disk, &directory))?
+        self.writer.store("record why the node stops in", move || mark.store(&*disk, &directory))?
     }
 
     fn store_upgraded(&mut self) -> Result<(), DirectoryError> {

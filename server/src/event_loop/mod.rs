@@ -110,6 +110,8 @@ pub(crate) struct EventLoop {
     members: Rc<MemberAddresses>,
     /// Notified whenever another replica has connected to this one.
     replica_connected: event_listener::Event,
+    /// Notified whenever this node has refused another replica.
+    replica_refused: event_listener::Event,
     certificate_warnings: RefCell<CertificateWarnings>,
     clock: Clock,
     pulse: Arc<Pulse>,
@@ -136,6 +138,7 @@ impl EventLoop {
             effects: RefCell::new(IoEffects::new(writer, inbox.clone(), members.clone(), calls, tls)),
             inbox,
             members,
+            replica_refused: event_listener::Event::new(),
             replica_connected: event_listener::Event::new(),
             certificate_warnings: RefCell::default(),
             clock: Clock::start(),
@@ -373,6 +376,23 @@ impl EventLoop {
         let result = self.node.borrow_mut().meet(peer, &mut *self.effects.borrow_mut());
         self.inbox.wake();
         result
+    }
+
+    /// Like [`meet`](Self::meet), for a replica that has connected to this node, and gives `address` as its own.
+    fn meet_caller(&self, peer: &ReplicaIdentity, address: &str) -> Result<(), HelloRefusal> {
+        let result = self.node.borrow_mut().meet_caller(peer, address, &mut *self.effects.borrow_mut());
+        result.inspect_err(|_| _ = self.replica_refused.notify(usize::MAX))
+    }
+
+    /// Waits until the node serves nothing, because it has begun a second cluster. Returns the explanation.
+    pub(crate) async fn wait_for_second_cluster(&self) -> String {
+        loop {
+            let refused = self.replica_refused.listen();
+            if let Some(reason) = self.node.borrow().second_cluster() {
+                return reason;
+            }
+            refused.await;
+        }
     }
 
     pub(crate) fn add_client(&self, client: ClientId, link: Rc<ClientLink>, caller: &Caller) {

@@ -201,7 +201,7 @@ fn check_replica_hello(
     }
     event_loop.check_version(identity.node, version)?;
     event_loop.inbox.wake();
-    event_loop.node.borrow_mut().meet_caller(&identity, &mut *event_loop.effects.borrow_mut())?;
+    event_loop.meet_caller(&identity, address)?;
     event_loop.node.borrow_mut().note_announcement(identity.node, hello.authentication);
     event_loop.note_address(identity.node, address);
     Ok((version, Some(Member { node: identity.node, incarnation: identity.incarnation })))

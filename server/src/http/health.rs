@@ -110,8 +110,10 @@ fn is_slow(health: &Health) -> bool {
 
 /// Why this node serves no clients at all; `None` if it does. Other reasons would only hide this one.
 fn out_of_service(metrics: &NodeMetrics) -> Option<Vec<String>> {
-    let mut kinds = [ProblemKind::Outvoted, ProblemKind::NotMember, ProblemKind::Loading].into_iter();
-    let problem = kinds.find_map(|kind| metrics.health.problem(kind)).map(|problem| problem.text.as_str());
+    let kinds =
+        [ProblemKind::Outvoted, ProblemKind::SecondCluster, ProblemKind::NotMember, ProblemKind::Loading];
+    let problem =
+        kinds.into_iter().find_map(|kind| metrics.health.problem(kind)).map(|problem| problem.text.as_str());
     metrics.is_stopping.then_some("this node is stopping").or(problem).map(|reason| vec![reason.into()])
 }
 

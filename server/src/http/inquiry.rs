@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_lite::future;
 use smol::Timer;
 use smol::channel::{self, Receiver, Sender};
+use smol::lock::OnceCell;
 
 use super::{CONNECTIONS_MAX, health};
 use crate::event_loop::metrics::NodeMetrics;
@@ -37,6 +38,8 @@ pub(crate) struct Inquirer {
     questions: Sender<Question>,
     /// Why the node has not joined its cluster yet.
     join_problem: Arc<Mutex<Option<String>>>,
+    /// Why the node serves nothing, once it is known to have begun a second cluster.
+    pub(crate) second_cluster: Arc<OnceCell<String>>,
 }
 
 impl Inquirer {
@@ -90,7 +93,11 @@ impl Inquiries {
         Self {
             pulse: Arc::default(),
             questions,
-            inquirer: Inquirer { questions: ask, join_problem: Arc::default() },
+            inquirer: Inquirer {
+                questions: ask,
+                join_problem: Arc::default(),
+                second_cluster: Arc::default(),
+            },
         }
     }
 
@@ -122,8 +129,15 @@ impl Inquiries {
 
     /// Answers all questions with the node's status and metrics. Never returns.
     pub(crate) async fn answer(self, event_loop: Rc<EventLoop>) {
-        while let Ok(question) = self.questions.recv().await {
-            let _ = question.answer.try_send(Some(event_loop.metrics(question.histograms)));
-        }
+        let answering = async {
+            while let Ok(question) = self.questions.recv().await {
+                let _ = question.answer.try_send(Some(event_loop.metrics(question.histograms)));
+            }
+        };
+        let watching = async {
+            let reason = event_loop.wait_for_second_cluster().await;
+            self.inquirer.second_cluster.get_or_init(async || reason).await;
+        };
+        future::zip(watching, answering).await;
     }
 }

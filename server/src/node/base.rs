@@ -32,7 +32,7 @@ pub(super) struct Base {
     pub(super) storage: Storage,
     pub(super) metrics: Metrics,
     /// When the work of each heartbeat interval was last done.
-    swept: Time,
+    pub(super) swept: Time,
     pub(super) is_stopping: bool,
     /// The first error since the last iteration of the event loop has ended.
     pub(super) error: Option<NodeError>,
@@ -108,7 +108,7 @@ impl Base {
     /// Does the work of each heartbeat interval. `nodes` are the members.
     pub(super) fn sweep(&mut self, now: Time, nodes: NodeSet, leads: bool) {
         self.access.tick(now);
-        self.members.predecessors.watch(now);
+        self.members.split_brain.watch(now, self.members.formation.is_formed());
         self.members.links.watch(now, self.members.others(nodes));
         self.storage.memory.watch(now, &self.storage.store, leads);
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity, Welcome};
 use quorate_protocol::{CONFIGURATION_VERSION, Index, Member, NodeId, NodeSet, VERSION};
 
+use super::base::Base;
 use super::{Caller, ClientId, Credentials, Effects, LinkState, Node, Phase};
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
@@ -56,13 +57,18 @@ impl Node {
         wanted.is_none_or(|wanted| wanted == own) || is_on(Mutant::HelloForAnyNode)
     }
 
-    /// Like [`meet`](Self::meet), for a replica that has connected to this node.
+    /// Like [`meet`](Self::meet), for a replica that has connected to this node, and gives `address` as its own.
     pub(crate) fn meet_caller(
         &mut self,
         peer: &ReplicaIdentity,
+        address: &str,
         effects: &mut impl Effects,
     ) -> Result<(), HelloRefusal> {
-        self.base.members.check_caller(peer)?;
+        let Base { members, swept, .. } = &mut self.base;
+        match &mut self.phase {
+            Phase::Forming(_) => members.check_caller_while_forming(*swept, peer, address, effects)?,
+            Phase::Running(running) => members.check_caller(peer, &mut running.replica, effects)?,
+        }
         self.meet(peer, effects)
     }
 
@@ -71,8 +77,17 @@ impl Node {
         if self.base.members.formation.is_told_by(peer) {
             self.identity_changed(effects);
         }
-        if self.base.members.meet(peer, self.phase.running().map(|running| &running.replica))? {
-            self.identity_changed(effects);
+        let address = self.base.members.addresses.get(&peer.node).cloned();
+        if !self.base.members.meet(peer, self.phase.running().map(|running| &running.replica))? {
+            return Ok(());
+        }
+        self.identity_changed(effects);
+        // A node that has just joined knows only the founders, which may all be gone. So it keeps this link.
+        let members = &mut self.base.members;
+        if !members.identity().is_founder() {
+            members.formation.accept(peer);
+            members.addresses.extend(address.map(|address| (peer.node, address)));
+            effects.connect_to(&members.addresses);
         }
         Ok(())
     }
@@ -128,9 +143,9 @@ impl Node {
         self.replica().is_some_and(|replica| !replica.is_leader())
     }
 
-    /// Whether the cluster has formed, but this node knows no leader.
+    /// Whether this node knows no leader.
     pub(crate) fn has_no_leader(&self) -> bool {
-        self.replica().is_some_and(|replica| replica.leader().is_none())
+        self.replica().and_then(Replica::leader).is_none()
     }
 
     /// Whether this node's outgoing connection leads to a replica with the member's node number, but with

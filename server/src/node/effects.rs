@@ -9,7 +9,7 @@ use quorate_protocol::response::Response;
 use quorate_protocol::{Index, NodeId, Term};
 
 use crate::checkpoint::{Block, BlockPace, CheckpointHeader};
-use crate::directory::{DirectoryError, Identity};
+use crate::directory::{DirectoryError, Identity, Mark};
 use crate::log::LogCommand;
 use crate::replica::{HardState, Membership, ReadFor};
 use crate::store::{EndedSnapshot, Store};
@@ -109,8 +109,8 @@ pub trait Effects {
     /// Stores the members of the cluster. Returns when they are durable (R26).
     fn store_members(&mut self, members: &Membership) -> Result<(), DirectoryError>;
 
-    /// Stores that this node's data differs from that of a majority. Returns when this is durable (R31).
-    fn store_diverged(&mut self) -> Result<(), DirectoryError> {
+    /// Stores that this node must stay out of service. Returns when this is durable.
+    fn store_mark(&mut self, _: Mark) -> Result<(), DirectoryError> {
         Ok(())
     }
 

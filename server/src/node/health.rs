@@ -55,7 +55,7 @@ pub(super) fn of_running(base: &Base, replica: &Replica, further: impl Iterator<
         let kind = if found.is_outvoted { ProblemKind::Outvoted } else { ProblemKind::Diverged };
         Problem::new(kind, found.nodes.iter(), found.to_string())
     }));
-    problems.extend(members.predecessors.problem().or_else(|| members.links.split_brain(replica.nodes())));
+    problems.extend(members.split_brain.problem().or_else(|| members.links.split_brain(replica.nodes())));
     if members.is_removed(replica) {
         let text = match members.links.disowned_by(members.others(replica.nodes())) {
             Some(why) => format!("this node was removed or replaced, or is not added yet: {why}"),

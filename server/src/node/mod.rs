@@ -55,10 +55,11 @@ use quorate_protocol::response::Status;
 use quorate_protocol::shard::ShardId;
 use quorate_protocol::vitals::{Rank, Timings};
 
+use crate::directory::Mark;
 use crate::log::LogCounters;
 use crate::replica::{Recovered, Replica, Time};
 use base::Base;
-use members::Members;
+use members::{Members, SplitBrain, Stage};
 use running::Running;
 use storage::Storage;
 
@@ -110,9 +111,14 @@ impl Node {
     pub fn new(mut settings: NodeSettings, mut state: State, counters: Arc<LogCounters>) -> Self {
         settings.lease = settings.lease.filter(|lease| !lease.is_zero());
         let (versions, last_time) = (std::mem::take(&mut state.versions), state.last_time);
-        let predecessors = std::mem::take(&mut state.predecessors);
+        let stage = match state.mark {
+            Some(Mark::SecondCluster) => Stage::Stopped,
+            _ if state.recovered.hard_state.term == 0 => Stage::New(None),
+            _ => Stage::Established,
+        };
+        let split_brain = SplitBrain::new(std::mem::take(&mut state.predecessors), stage);
         let (storage, identity, recovered) = Storage::new(&settings, state, counters);
-        let members = Members::new(identity, versions, predecessors, last_time, &settings);
+        let members = Members::new(identity, versions, split_brain, last_time, &settings);
         let mut node =
             Self { base: Base::new(settings, members, storage), phase: Phase::Forming(recovered.into()) };
         node.run_if_formed();
@@ -259,6 +265,11 @@ impl Node {
             .is_some_and(|replica| !replica.is_voting() && replica.voting_nodes().contains(replica.node()))
     }
 
+    /// Why this node serves nothing, if it began a new cluster beside the one whose member it is.
+    pub(crate) fn second_cluster(&self) -> Option<String> {
+        self.base.members.split_brain.stop_reason()
+    }
+
     /// The number of keys that have a deadline, and of those that have expired since the store was loaded.
     pub(crate) fn expiry_metrics(&self) -> (u64, u64) {
         (self.base.storage.store.expiring_keys(), self.base.storage.store.expired_keys())
@@ -285,8 +296,10 @@ impl Node {
     }
 
     fn identity_changed(&mut self, effects: &mut impl Effects) {
-        if self.base.store_identity(effects) {
+        if self.base.store_identity(effects) && self.base.members.formation.is_formed() {
             self.run_if_formed();
+            // While it was forming, this node may have tried the addresses of callers.
+            effects.connect_to(&self.base.members.addresses);
         }
     }
 

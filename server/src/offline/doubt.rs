@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::directory::{
-    BootId, DirectoryError, Identity, check_boot, is_diverged, load_held, load_members, time_behind,
+    BootId, DirectoryError, Identity, Mark, check_boot, load_held, load_members, time_behind,
 };
 use crate::disk::Disk;
 use crate::replica::Membership;
@@ -39,6 +39,10 @@ pub(crate) enum Doubt {
     CacheLost,
     #[error("the node has applied other entries than a majority, so its data is not that of the cluster")]
     Diverged,
+    #[error(
+        "the node began a new, empty cluster beside the existing one, so it has none of that cluster's data"
+    )]
+    SecondCluster,
     #[error("the node has not formed or joined a cluster, so it has none of the cluster's later writes")]
     NotFormed,
     #[error("the node was removed from the cluster, and gets none of its later writes")]
@@ -80,9 +84,10 @@ impl Doubt {
         {
             return Some(Self::CacheLost);
         }
-        match (is_diverged(disk, directory), current_members(disk, directory, identity)) {
-            (Ok(true), _) => Some(Self::Diverged),
-            (Ok(false), Ok(members)) => Self::of_members(identity, &members),
+        match (Mark::load(disk, directory), current_members(disk, directory, identity)) {
+            (Ok(Some(Mark::Diverged)), _) => Some(Self::Diverged),
+            (Ok(Some(Mark::SecondCluster)), _) => Some(Self::SecondCluster),
+            (Ok(None), Ok(members)) => Self::of_members(identity, &members),
             _ => Some(Self::Unreadable),
         }
     }

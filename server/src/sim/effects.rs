@@ -67,7 +67,7 @@ pub(crate) enum Stored {
     Identity(Identity),
     Held(Option<(Term, Index)>),
     Members,
-    Diverged,
+    Mark,
     Versions,
     /// The mark in the identity that keeps older releases out.
     Format,
@@ -235,8 +235,8 @@ impl Effects for Recorder {
         self.store(Stored::Members, |own| directory::store_members(&own.disk, Path::new(DATA), members))
     }
 
-    fn store_diverged(&mut self) -> Result<(), DirectoryError> {
-        self.store(Stored::Diverged, |own| directory::store_diverged(&own.disk, Path::new(DATA)))
+    fn store_mark(&mut self, mark: directory::Mark) -> Result<(), DirectoryError> {
+        self.store(Stored::Mark, |own| mark.store(&own.disk, Path::new(DATA)))
     }
 
     fn store_extended(&mut self) -> Result<(), DirectoryError> {

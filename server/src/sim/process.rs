@@ -81,8 +81,8 @@ impl Process {
     }
 
     /// Introduces a replica that has called this node.
-    pub(crate) fn meet_caller(&mut self, peer: &ReplicaIdentity) -> Result<(), HelloRefusal> {
-        self.node.meet_caller(peer, &mut self.effects)
+    pub(crate) fn meet_caller(&mut self, peer: &ReplicaIdentity, address: &str) -> Result<(), HelloRefusal> {
+        self.node.meet_caller(peer, address, &mut self.effects)
     }
 
     /// Reads entries of the log for a follower.

@@ -15,6 +15,7 @@ use quorate_protocol::peer::{CLOCKS_VERSION, PeerMessage, Postscript};
 use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet};
 
 use super::Members;
+use crate::directory::Mark;
 use crate::node::effects::Effects;
 use crate::node::storage::{Checksum, Samples};
 use crate::replica::{Replica, Time};
@@ -93,7 +94,7 @@ impl Comparisons {
 impl Members {
     /// How this node's applied entries differ from those of other replicas; `None` if no difference is known.
     pub(crate) fn divergence(&self, replica: &Replica) -> Option<Divergence> {
-        let is_outvoted = replica.has_withdrawn();
+        let is_outvoted = replica.has_withdrawn() && !self.split_brain.is_stopped();
         let index = self.comparisons.differing().map(|(_, index)| index).max();
         let nodes = self.comparisons.differing().map(|(member, _)| member.node).collect();
         (is_outvoted || index.is_some()).then(|| Divergence { index: index.unwrap_or(0), nodes, is_outvoted })
@@ -171,7 +172,7 @@ impl Members {
         let withdraws = is_outvoted && !replica.has_withdrawn();
         if withdraws {
             replica.withdraw();
-            if let Err(error) = effects.store_diverged() {
+            if let Err(error) = effects.store_mark(Mark::Diverged) {
                 tracing::error!(
                     "cannot record that this node differs, so do not restart it as it is: {error}"
                 );

@@ -6,9 +6,10 @@
 //! also believes a single replica that says that the cluster has formed.
 //!
 //! Until the cluster has formed, a node that has stored the incarnations refuses a replica whose incarnation
-//! differs. Once the cluster has formed, a replica with a new incarnation can **join**. It learns the members
-//! from the others, and does not vote until an entry in the log admits it (R27). So a node whose disk was
-//! emptied cannot vote twice in a term. If the cluster was restored, the replica takes its origin, too.
+//! differs. Once the cluster has formed, a replica with an empty directory can **join**. Its settings may be older or
+//! newer than the founding, so it takes the founders, their m and n, and the origin from a member. The log then
+//! tells it what has changed since. It does not vote until an entry admits it (R27). So a node whose disk was
+//! emptied cannot vote twice in a term.
 //!
 //! Each restore chooses the index of its origin by itself, so that index is only a **proposal**. Restored nodes with
 //! different proposals accept each other's connections, but do not count as met. Once a node has heard all others, it
@@ -19,13 +20,13 @@
 //! process that is started by mistake with the number of a running node does not disturb that node.
 //! A machine that has vanished counts as connected until its connections time out, after 20 s.
 //!
-//! A replica is also refused for an unknown number, and for another cluster name, m, n, leader, durability, lease or
-//! origin. A node of another formed cluster is refused as that, whatever its number.
+//! A replica is also refused for an unknown number, and for another cluster name, leader, durability or lease. Unless it
+//! joins, its m, n and origin must be the same, too. A node of another formed cluster is refused as that, whatever its number.
 
 use std::collections::BTreeMap;
 
 use quorate_protocol::handshake::{HelloRefusal, NodeAddress, Origin, ReplicaIdentity};
-use quorate_protocol::{ClusterId, Incarnation, Index, Leadership, NodeId, NodeSet};
+use quorate_protocol::{ClusterId, Incarnation, Index, Leadership, Member, NodeId, NodeSet};
 
 use crate::directory::Identity;
 use crate::mutant::{Mutant, is_on};
@@ -75,7 +76,7 @@ impl Formation {
     }
 
     /// Allows a replica of this cluster to connect, although this node's log does not name it.
-    pub(super) fn accept(&mut self, peer: &ReplicaIdentity) {
+    pub(crate) fn accept(&mut self, peer: &ReplicaIdentity) {
         if self.is_of_formed_cluster(peer) {
             self.nodes.insert(peer.node);
         }
@@ -162,7 +163,9 @@ impl Formation {
     /// identity has changed and must be stored.
     pub(super) fn meet(&mut self, peer: &ReplicaIdentity, has_seat: bool) -> Result<bool, HelloRefusal> {
         let joined = self.joined(peer);
-        self.check_peer(joined.as_ref().unwrap_or(&self.identity), peer)?;
+        if joined.is_none() {
+            self.check_peer(peer)?;
+        }
         if !has_seat {
             let incumbent = self.address(peer.node).unwrap_or("an unknown address").to_owned();
             let newcomer = peer.advertise.clone();
@@ -189,12 +192,12 @@ impl Formation {
     }
 
     /// The identity with which this node joins the cluster of `peer`, if this node's directory is empty, and the
-    /// cluster was formed with an earlier one.
+    /// cluster has formed without it.
     pub(super) fn joined(&self, peer: &ReplicaIdentity) -> Option<Identity> {
         let own = self.identity.node;
-        let former = peer.founders.iter().find(|founder| founder.node == own);
-        let is_replaced = former.is_some_and(|former| former.incarnation != self.identity.incarnation)
-            && self.identity.leadership != Leadership::Configured(own);
+        let is_replaced =
+            !peer.founders.contains(&Member { node: own, incarnation: self.identity.incarnation })
+                && self.identity.leadership != Leadership::Configured(own);
         // A directory that was restored from the cluster's own backup has nothing that the cluster lacks.
         let is_empty = self.identity.members.is_empty()
             && self.identity.origin.is_none_or(|origin| Some(origin) == peer.origin);
@@ -202,7 +205,8 @@ impl Formation {
             return None;
         }
         let members = peer.founders.iter().map(|founder| (founder.node, founder.incarnation)).collect();
-        let joined = Identity { members, formed: true, origin: peer.origin, ..self.identity.clone() };
+        let ReplicaIdentity { quorums, origin, .. } = *peer;
+        let joined = Identity { members, formed: true, quorums, origin, ..self.identity.clone() };
         // With other settings the id differs, too. The refusal then names them.
         self.check_settings(&joined, peer).ok()?;
         if joined.cluster_id() != peer.stored || !joined.is_consistent() {
@@ -249,8 +253,9 @@ impl Formation {
         !is_on(Mutant::FormedPeerIgnored) && !std::mem::replace(&mut self.identity.formed, true)
     }
 
-    /// Checks whether a node with the identity `own` accepts `peer`.
-    fn check_peer(&self, own: &Identity, peer: &ReplicaIdentity) -> Result<(), HelloRefusal> {
+    /// Checks whether this node accepts `peer`.
+    fn check_peer(&self, peer: &ReplicaIdentity) -> Result<(), HelloRefusal> {
+        let own = &self.identity;
         let other_formation =
             own.cluster_id().filter(|own_id| peer.stored.is_some_and(|peer_id| peer_id != *own_id));
         let is_known = self.nodes.contains(peer.node);
@@ -260,9 +265,10 @@ impl Formation {
             _ if is_known => self.check_settings(own, peer)?,
             _ if own.formed || !peer.formed => return Err(HelloRefusal::UnknownNode(peer.node)),
             _ => {
+                self.check_settings(own, peer)?;
                 return Err(HelloRefusal::OtherSettings(format!(
                     "node {} is not in the settings of node {1}, which waits for a new cluster to form: check \
-                     the address, or start node {1} with --join and an empty data directory",
+                     the address, or start node {1} with an empty data directory",
                     peer.node, own.node
                 )));
             }
@@ -293,9 +299,12 @@ impl Formation {
                 format!("{name} is {own_value} on node {node} and {peer_value} on node {other}: {advice}");
             Err(HelloRefusal::OtherSettings(what))
         };
+        // Only nodes that form a cluster together must agree on m and n.
+        let is_joining = own.formed && peer.founders.is_empty() || peer.formed && own.members.is_empty();
+        let peer_quorums = if is_joining { own.quorums } else { peer.quorums };
         let settings = [
-            ("replicas", own.quorums.replicas().to_string(), peer.quorums.replicas().to_string()),
-            ("quorum", own.quorums.quorum().to_string(), peer.quorums.quorum().to_string()),
+            ("replicas", own.quorums.replicas().to_string(), peer_quorums.replicas().to_string()),
+            ("quorum", own.quorums.quorum().to_string(), peer_quorums.quorum().to_string()),
             ("leadership", own.leadership.to_string(), peer.leadership.to_string()),
             ("durability", own.durability.to_string(), peer.durability.to_string()),
             ("lease", format!("{} ms", self.lease_ms), format!("{} ms", peer.lease_ms)),

@@ -5,17 +5,23 @@ use quorate_protocol::handshake::{HelloRefusal, Limits, ReplicaIdentity, Welcome
 use quorate_protocol::{Member, VERSION, limits};
 
 use super::{Members, nodes_and_leader};
-use crate::replica::Replica;
+use crate::node::effects::Effects;
+use crate::replica::{Replica, Time};
+
+/// For this long, an empty node looks for its cluster only where its settings say. A caller may be of another cluster.
+pub(crate) const CALLERS_FOLLOWED_AFTER: Time = Time::from_secs(10);
 
 impl Members {
     /// The answer to a handshake, as far as it needs no replica. A running node [completes](Self::complete) it.
     pub(crate) fn welcome(&self, in_flight_max: u32) -> Welcome {
         let identity = self.identity();
+        // A client that was given the id of a second cluster would refuse the nodes of the real one.
+        let has_cluster = identity.formed && !self.split_brain.is_stopped();
         Welcome {
             version: VERSION,
             node: identity.node,
             cluster: identity.cluster.clone(),
-            cluster_id: identity.cluster_id().filter(|_| identity.formed),
+            cluster_id: if has_cluster { identity.cluster_id() } else { None },
             leader: None,
             nodes: self.formation.node_addresses(),
             limits: Limits {
@@ -45,19 +51,44 @@ impl Members {
         }
     }
 
+    /// Checks a replica that has connected to this running node, before the two [meet](Self::meet).
+    pub(crate) fn check_caller(
+        &mut self,
+        peer: &ReplicaIdentity,
+        replica: &mut Replica,
+        effects: &mut impl Effects,
+    ) -> Result<(), HelloRefusal> {
+        self.split_brain.check(self.formation.identity(), replica, peer, effects)
+    }
+
     /// Refuses a replica that has connected to this node, if its hello would make this node join. An empty
     /// directory joins only a cluster that has accepted its own connection: a hello may come from another
-    /// cluster, by a wrong address.
-    pub(crate) fn check_caller(&mut self, peer: &ReplicaIdentity) -> Result<(), HelloRefusal> {
-        self.predecessors.check(self.identity().node, peer)?;
-        match self.formation.joined(peer) {
-            None => Ok(()),
-            Some(joined) => Err(HelloRefusal::OtherSettings(format!(
-                "node {} has an empty data directory, and joins once a member has accepted its own connection: if \
-                 this lasts, check the addresses on both nodes",
-                joined.node
-            ))),
+    /// cluster, by a wrong address, and that cluster refuses a rival of its member.
+    ///
+    /// The nodes in the settings may all be gone. So after a while, this node connects to the caller's `address`, too.
+    pub(crate) fn check_caller_while_forming(
+        &mut self,
+        now: Time,
+        peer: &ReplicaIdentity,
+        address: &str,
+        effects: &mut impl Effects,
+    ) -> Result<(), HelloRefusal> {
+        let Some(joined) = self.formation.joined(peer) else { return Ok(()) };
+        let is_new =
+            !address.is_empty() && self.addresses.get(&peer.node).is_none_or(|known| known != address);
+        if is_new && now >= CALLERS_FOLLOWED_AFTER && !self.links.connected.contains_key(&peer.node) {
+            tracing::info!(
+                node = %peer.node, address,
+                "no member has answered at the addresses in the settings: connecting to one that has called"
+            );
+            self.addresses.insert(peer.node, address.to_owned());
+            effects.connect_to(&self.addresses);
         }
+        Err(HelloRefusal::OtherSettings(format!(
+            "node {} has an empty data directory, and joins once a member has accepted its own connection: if this \
+             lasts, check the addresses on both nodes",
+            joined.node
+        )))
     }
 
     /// Checks the introduction of another replica. Returns whether this node's identity has changed.

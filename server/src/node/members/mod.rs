@@ -11,8 +11,8 @@ mod divergence;
 mod formation;
 mod introductions;
 mod links;
-mod predecessors;
 mod removal;
+mod split_brain;
 mod versions;
 
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use quorate_protocol::extension::Timestamp;
 use quorate_protocol::handshake::NodeAddress;
 use quorate_protocol::response::Refusal;
-use quorate_protocol::{ClusterId, Index, NodeId, NodeSet};
+use quorate_protocol::{Index, NodeId, NodeSet};
 
 use super::settings::NodeSettings;
 use crate::directory::Identity;
@@ -30,7 +30,7 @@ use clocks::Clocks;
 use divergence::Comparisons;
 use formation::Formation;
 use links::Links;
-use predecessors::Predecessors;
+pub(super) use split_brain::{SplitBrain, Stage};
 
 #[cfg(test)]
 pub(crate) use divergence::Divergence;
@@ -42,7 +42,7 @@ pub(super) struct Members {
     pub(super) formation: Formation,
     pub(super) links: Links,
     pub(super) clocks: Clocks,
-    pub(super) predecessors: Predecessors,
+    pub(super) split_brain: SplitBrain,
     comparisons: Comparisons,
     /// The `HOST:PORT` of each member, at which other members connect to it.
     pub(super) addresses: BTreeMap<NodeId, String>,
@@ -55,7 +55,7 @@ impl Members {
     pub(super) fn new(
         identity: Identity,
         versions: BTreeMap<NodeId, u16>,
-        predecessors: Vec<ClusterId>,
+        split_brain: SplitBrain,
         last_time: Timestamp,
         settings: &NodeSettings,
     ) -> Self {
@@ -64,7 +64,7 @@ impl Members {
             formation: Formation::new(identity, settings.nodes, settings.advertise.clone(), lease_ms),
             links: Links::new(versions),
             clocks: Clocks::new(settings.election_seed, last_time),
-            predecessors: Predecessors::new(predecessors),
+            split_brain,
             comparisons: Comparisons::default(),
             addresses: settings.replica_addresses.clone(),
             is_removed_in_log: false,

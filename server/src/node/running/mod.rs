@@ -67,7 +67,7 @@ impl Running {
             replica::Settings {
                 node: identity.node,
                 incarnation: identity.incarnation,
-                nodes: settings.nodes,
+                nodes: identity.members.iter().map(|(node, _)| *node).collect(),
                 quorums: identity.quorums,
                 leadership: identity.leadership,
                 heartbeat: settings.heartbeat,

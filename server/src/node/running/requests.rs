@@ -109,10 +109,10 @@ impl Running {
         operation: &Operation<'_>,
     ) -> Result<(), Refusal> {
         base.check_serving()?;
-        // A node whose data differs from the majority's must not serve it (R31). It still answers questions
+        // A node whose data is not that of the cluster must not serve it (R26, R31). It still answers questions
         // about itself, so that operators can see what is wrong.
         if self.replica.has_withdrawn() && !is_about_this_node(operation) {
-            return Err(Refusal::Stopping);
+            return Err(base.members.split_brain.stop_reason().map_or(Refusal::Stopping, Refusal::NotReady));
         }
         if !base.storage.has_keys() && self.needs_keys(operation) {
             return Err(storage::loading());

@@ -50,6 +50,6 @@ fn a_hello_of_another_cluster_that_refuses_this_node_does_not_keep_a_new_cluster
     // The address that node 1 has for node 3 leads to node 3 of the new cluster.
     let hello = running.machine(1).node.introduction();
     let machine = new.machine(3);
-    assert!(machine.meet_caller(&hello).is_err());
+    assert!(machine.meet_caller(&hello, "elsewhere:1").is_err());
     new.form().ask(1, set("a", "1")).receipt();
 }

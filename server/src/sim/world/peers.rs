@@ -60,7 +60,7 @@ impl Greeting {
     }
 }
 
-type Meet = fn(&mut Process, &ReplicaIdentity) -> Result<(), HelloRefusal>;
+type Meet = fn(&mut Process, &ReplicaIdentity, &str) -> Result<(), HelloRefusal>;
 
 /// The address of another node, as the machine `from` dials it.
 struct Remote {
@@ -131,7 +131,7 @@ async fn dial<S: Scenario>(host: Host, to: NodeId, address: SocketAddr) -> Resul
     };
     running::<S>(host).await;
     with(|world: &mut World<S>| {
-        let met = world.meet(host, &welcome, Process::meet);
+        let met = world.meet(host, &welcome, |process, peer, _| process.meet(peer));
         world.carry_out(host);
         let version = met.map_err(|_| LinkFault::Refused)?;
         let stream = Rc::new(stream);
@@ -191,7 +191,7 @@ impl<S: Scenario> World<S> {
         if version < life.process.node.replica_version_min() {
             return Err(HelloRefusal::Version(life.version));
         }
-        meet(&mut life.process, &peer.identity)
+        meet(&mut life.process, &peer.identity, &peer.address)
             .inspect_err(|refusal| S::notice(self, host, Notice::Refuses(refusal)))?;
         self.life(host).process.node.note_version(peer.identity.node, version);
         Ok(version)

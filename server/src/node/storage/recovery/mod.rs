@@ -38,7 +38,7 @@ use super::checkpoints::Checkpoints;
 use super::checksum::Checksum;
 use crate::checkpoint;
 use crate::directory::{
-    self, BootId, DataDirectory, DirectoryError, DirectoryLock, DirectorySettings, Identity, VoteFile,
+    self, BootId, DataDirectory, DirectoryError, DirectoryLock, DirectorySettings, Identity, Mark, VoteFile,
 };
 use crate::disk::Disk;
 use crate::log::{Log, LogReader, LogSettings};
@@ -83,6 +83,8 @@ pub struct State {
     pub(in crate::node) versions: BTreeMap<NodeId, u16>,
     /// The clusters that this one has taken over from.
     pub(in crate::node) predecessors: Vec<ClusterId>,
+    /// Why the node stays out of service, if it does.
+    pub(in crate::node) mark: Option<Mark>,
     /// The last time in the entries after the checkpoint; 0 if they have none.
     pub(in crate::node) last_time: Timestamp,
 }
@@ -191,7 +193,8 @@ impl Start<'_> {
         // say so. `into_formed` adds this replica as the first member. The log may have added others since.
         let identity = directory.identity.clone().into_formed();
         let held = directory::load_held(disk, path)?;
-        let has_withdrawn = directory::is_diverged(disk, path)?;
+        let mark = Mark::load(disk, path)?;
+        let has_withdrawn = mark.is_some();
         let noted = directory::load_members(disk, path)?;
         let members = Membership::of_checkpoint(base.members(&identity), base.index(), noted.as_ref());
         let interval_bytes = self.node.checkpoint_interval_bytes;
@@ -235,6 +238,7 @@ impl Start<'_> {
             checkpoints,
             versions,
             predecessors,
+            mark,
             last_time,
         };
         Ok(Opened { lock, vote, log, state })

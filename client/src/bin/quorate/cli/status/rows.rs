@@ -229,6 +229,7 @@ impl Row<'_> {
         let is_reachable = self.seen.is_some_and(|seen| seen.reachable);
         let words = match (&self.own, &self.seen, self.obstacle(), checkpoint) {
             _ if has(ProblemKind::Outvoted) => "stopped: data differs",
+            _ if has(ProblemKind::SecondCluster) => "stopped: second cluster",
             _ if has(ProblemKind::SplitBrain) => "split brain",
             _ if differs => "data differs",
             _ if self.is_outside => "not a member",
@@ -305,7 +306,12 @@ impl Row<'_> {
 
     /// Returns the problems of this node that tell the reader something new. `rows` are all rows.
     pub(super) fn news<'a>(&'a self, rows: &[Row<'_>]) -> Vec<&'a Problem> {
-        let causes = [ProblemKind::Outvoted, ProblemKind::SplitBrain, ProblemKind::NotMember];
+        let causes = [
+            ProblemKind::Outvoted,
+            ProblemKind::SecondCluster,
+            ProblemKind::SplitBrain,
+            ProblemKind::NotMember,
+        ];
         if let Some(cause) = causes.into_iter().find_map(|kind| self.problem(kind)) {
             return vec![cause];
         }

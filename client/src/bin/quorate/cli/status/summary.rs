@@ -170,8 +170,7 @@ impl<'a> Cluster<'a> {
             _ => words,
         };
         if self.rows.iter().any(|row| row.problem(ProblemKind::SplitBrain).is_some()) {
-            let words =
-                "split brain: after a takeover, both the old and the new cluster are running; stop one side";
+            let words = "split brain: both an old and a new cluster are running; stop one side";
             return (Verdict::Unusable, words.into());
         }
         let kinds = [ProblemKind::Outvoted, ProblemKind::Diverged];

@@ -1,6 +1,4 @@
-//! The files with which a node remembers how its entries compare with those of other replicas (R31).
-//!
-//! The file `diverged` is empty. It says that the node has applied other entries than a majority of the members.
+//! The file with which a node remembers how its entries compare with those of other replicas (R31).
 //!
 //! The file `checksum` is a [small file](super::small_file) with the magic "QRMCSUM\n", version 2, and this
 //! payload. Without it, a restart would leave the entries in a checkpoint out of all later comparisons.
@@ -15,9 +13,9 @@ use std::path::Path;
 
 use quorate_protocol::{Index, parse};
 
-use super::error::{DirectoryError, SYNC, failed};
+use super::error::DirectoryError;
 use super::small_file::SmallFile;
-use super::{CHECKSUM, CHECKSUM_TEMPORARY, DIVERGED};
+use super::{CHECKSUM, CHECKSUM_TEMPORARY};
 use crate::disk::Disk;
 
 /// The largest number of indexes in the file `checksum`.
@@ -49,16 +47,4 @@ pub(crate) fn store_checksum(
         directory,
         &postcard::to_stdvec(marks).expect("numbers serialise, and a Vec takes every byte"),
     )
-}
-
-/// Whether the node of this directory was found to differ from a majority.
-pub(crate) fn is_diverged(disk: &dyn Disk, directory: &Path) -> Result<bool, DirectoryError> {
-    Ok(disk.list(directory).map_err(failed("list", directory))?.iter().any(|name| name == DIVERGED))
-}
-
-/// Durably records that the node differs from a majority. Only a new directory ends that.
-pub(crate) fn store_diverged(disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
-    let path = directory.join(DIVERGED);
-    disk.create(&path).map_err(failed("create", &path))?;
-    disk.sync_directory(directory).map_err(failed(SYNC, directory))
 }
