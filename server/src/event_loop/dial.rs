@@ -1,7 +1,7 @@
 //! Connects to another replica, and logs the reason if that fails.
 //!
-//! Every attempt looks up the replica's name again, because addresses change. It then tries all addresses in
-//! turn, starting with the one that answered the last time. That one also serves if the lookup is slow or fails.
+//! Every attempt looks up the replica's name again, because addresses change, and repeats that while it waits. If the
+//! lookup is slow or fails, the name's last addresses serve. The one that answered the last time is preferred.
 //!
 //! If the replica does not answer at its known address, this node also tries the address that the replica
 //! gave when it connected to this node. The replica may have moved while this node was down, and may lead
@@ -24,6 +24,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use async_net::TcpStream;
 use futures_lite::future;
 use quorate_protocol::handshake::{Hello, HelloRefusal, ReplicaHello, Reply, Role};
 use quorate_protocol::{Incarnation, NodeId, REPLICA_VERSION, VERSION, limits, parse};
@@ -31,8 +32,8 @@ use quorate_tls::TlsError;
 
 use super::EventLoop;
 use crate::net::HELLO_TIMEOUT;
-use crate::net::address::{Remote, Resolver, joined};
-use crate::net::redial::{connect, within};
+use crate::net::address::{self, Name, Resolver, joined};
+use crate::net::redial::{Clock, MayGreet, connect, connect_to_any, within};
 use crate::net::stream::{Receiver, Stream, StreamError};
 use crate::net::tls::TlsSettings;
 use crate::node::{LinkFault, LinkState};
@@ -45,6 +46,9 @@ pub(crate) const NAME_TIMEOUT: Duration = Duration::from_secs(30);
 /// After this time, a lookup has probably lost its packet. The system's resolver repeats that only after 5 s.
 const SLOW_LOOKUP: Duration = Duration::from_millis(500);
 
+/// The time between two lookups while a dial waits. The replica may return at another address.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Each address of a replica gets at least this time to answer, even if the replica has many addresses.
 const ADDRESS_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
@@ -52,14 +56,14 @@ const ADDRESS_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 pub(crate) struct PeerDialer {
     pub(crate) node: NodeId,
     /// The replica's known `HOST:PORT`, which the dialer tries first.
-    pub(crate) address: String,
+    pub(crate) known: Name,
     /// The replica's `HOST:PORT` in this node's settings.
     in_settings: Option<String>,
     resolver: Resolver,
     tls: Option<TlsSettings>,
     own_addresses: Rc<OwnAddresses>,
-    /// The `HOST:PORT` at which the replica has answered last, and the address that this stood for.
-    answered: Option<(String, SocketAddr)>,
+    /// The address at which the replica has answered last.
+    answered: Option<SocketAddr>,
 }
 
 /// A new connection to another replica, with the replica's address and identity.
@@ -81,6 +85,10 @@ pub(super) enum DialError {
     Name(io::Error),
     #[error("looking up the host name took longer than {} s", NAME_TIMEOUT.as_secs())]
     NameTimeout,
+    #[error("the host name has a new address")]
+    NewAddress,
+    #[error("the old connection may still recover")]
+    Unneeded,
     #[error("{0}")]
     Addresses(Failures),
 }
@@ -90,7 +98,7 @@ impl DialError {
     pub(super) fn link_state(&self, address: &str) -> LinkState {
         let fault = match self {
             Self::Addresses(Failures(failures)) => failures.iter().map(|(_, error)| error.fault()).max(),
-            Self::Name(_) | Self::NameTimeout => None,
+            Self::Name(_) | Self::NameTimeout | Self::NewAddress | Self::Unneeded => None,
         };
         let fault = fault.unwrap_or(LinkFault::NotReached);
         LinkState::Down { address: address.to_owned(), fault, why: self.to_string() }
@@ -155,7 +163,8 @@ impl PeerDialer {
         resolver: Resolver,
         own_addresses: Rc<OwnAddresses>,
     ) -> Self {
-        Self { node, address, in_settings: None, resolver, tls: None, own_addresses, answered: None }
+        let known = Name::new(address);
+        Self { node, known, in_settings: None, resolver, tls: None, own_addresses, answered: None }
     }
 
     /// Makes the dialer use TLS, if there are settings for it.
@@ -171,22 +180,22 @@ impl PeerDialer {
 
     /// Connects to the replica at its known address. If that fails, tries the other addresses to which the
     /// replica may have moved. An error is always about the known address.
-    pub(super) async fn dial(&mut self, event_loop: &Rc<EventLoop>) -> Result<Link, DialError> {
-        let known = self.address.clone();
-        let failure = match self.dial_at(&known, event_loop).await {
+    pub(super) async fn dial(
+        &mut self,
+        event_loop: &EventLoop,
+        may_greet: MayGreet<'_>,
+    ) -> Result<Link, DialError> {
+        let failure = match self.dial_at(None, event_loop, may_greet).await {
             Err(error) => error,
             linked => return linked,
         };
         for other in self.other_addresses(event_loop) {
             // Each other address gets little time. It may be out of date, and must not hold up the next
             // attempt.
-            let late = async {
-                event_loop.reactor.sleep(ADDRESS_TIMEOUT_MIN).await;
-                None
-            };
-            let dialing = async { self.dial_at(&other, event_loop).await.ok() };
-            if let Some(link) = future::or(dialing, late).await {
-                tracing::info!(node = %self.node, "a node has moved: it answers at {other}, not {known}");
+            let dialing = self.dial_at(Some(Name::new(other)), event_loop, may_greet);
+            if let Some(Ok(link)) = within(event_loop, ADDRESS_TIMEOUT_MIN, dialing).await {
+                let known = &self.known.text;
+                tracing::info!(node = %self.node, "a node has moved: it answers at {}, not {known}", link.address);
                 return Ok(link);
             }
         }
@@ -198,140 +207,116 @@ impl PeerDialer {
         let has_no_leader = event_loop.node.borrow().has_no_leader();
         let in_settings = self.in_settings.clone().filter(|_| has_no_leader);
         let others = in_settings.into_iter().chain(event_loop.stated_address(self.node));
-        others.filter(|other| *other != self.address).collect()
+        others.filter(|other| *other != self.known.text).collect()
     }
 
-    /// Tries all addresses that `address` stands for, each once, until one works.
-    async fn dial_at(&mut self, address: &str, event_loop: &Rc<EventLoop>) -> Result<Link, DialError> {
-        let mut addresses = self.find_addresses(address, event_loop).await?;
-        self.own_addresses.warn_if_out_of_reach(self.node, &addresses);
-        let last = self.last_address_of(address);
-        if let Some(at) = addresses.iter().position(|address| Some(*address) == last) {
-            addresses[..=at].rotate_right(1);
-        }
-        let deadline = (HELLO_TIMEOUT / addresses.len() as u32).max(ADDRESS_TIMEOUT_MIN);
-        let link = one_after_another(&addresses, async |address| {
-            let late = async {
-                event_loop.reactor.sleep(deadline).await;
-                Err(AddressError::Deadline)
-            };
-            future::or(open_link(event_loop, self.node, address, self.tls.as_ref()), late).await
-        });
-        let link = link.await.map_err(DialError::Addresses)?;
-        self.answered = Some((address.to_owned(), link.remote));
-        Ok(Link { address: address.to_owned(), ..link })
-    }
-
-    /// Looks up a `HOST:PORT`. If that is slow or fails, the name's last address serves, if it accepts connections.
-    async fn find_addresses(
+    /// Connects to the replica at the `other` name, or else at the known one.
+    async fn dial_at(
         &mut self,
-        address: &str,
+        mut other: Option<Name>,
         event_loop: &EventLoop,
-    ) -> Result<Vec<SocketAddr>, DialError> {
-        let Some(last) = self.last_address_of(address) else {
-            return self.resolve(address, event_loop).await;
-        };
-        let remote = Remote { address: last, reactor: &event_loop.reactor };
-        let accepts = async || matches!(within(&remote, SLOW_LOOKUP, connect(&remote)).await, Some(Ok(_)));
-        let looked_up = async {
-            match self.resolve(address, event_loop).await {
-                Err(_) if accepts().await => None,
-                result => Some(result),
-            }
-        };
-        let last_address_accepts = async {
-            loop {
-                event_loop.reactor.sleep(SLOW_LOOKUP).await;
-                if accepts().await {
-                    return None;
-                }
-            }
-        };
-        if let Some(result) = future::or(looked_up, last_address_accepts).await {
-            return result;
+        may_greet: MayGreet<'_>,
+    ) -> Result<Link, DialError> {
+        let name = other.as_mut().unwrap_or(&mut self.known);
+        let patience = if name.addresses.is_empty() { NAME_TIMEOUT } else { SLOW_LOOKUP };
+        let lookup = within(event_loop, patience, name.look_up(&self.resolver)).await;
+        let lookup_error = lookup.and_then(Result::err).map(DialError::Name);
+        if name.addresses.is_empty() {
+            return Err(lookup_error.unwrap_or(DialError::NameTimeout));
         }
-        // Another node may have that address by now. If this dial fails, the next one therefore depends on its lookup.
-        self.answered = None;
-        Ok(vec![last])
-    }
-
-    fn last_address_of(&self, name: &str) -> Option<SocketAddr> {
-        let (answered_name, address) = self.answered.as_ref()?;
-        (answered_name == name).then_some(*address)
-    }
-
-    /// Looks up a `HOST:PORT` in another thread, because the look-up may block.
-    async fn resolve(&self, address: &str, event_loop: &EventLoop) -> Result<Vec<SocketAddr>, DialError> {
-        if let Ok(address) = address.parse() {
-            return Ok(vec![address]);
-        }
-        let (resolver, name) = (self.resolver.clone(), address.to_owned());
-        let resolving =
-            async { smol::unblock(move || resolver.resolve(&name)).await.map_err(DialError::Name) };
-        let late = async {
-            event_loop.reactor.sleep(NAME_TIMEOUT).await;
-            Err(DialError::NameTimeout)
+        self.own_addresses.warn_if_out_of_reach(self.node, &name.addresses);
+        let mut addresses = name.addresses.clone();
+        addresses.sort_by_key(|address| Some(*address) != self.answered);
+        let open =
+            async |remote, socket| open_link(event_loop, self.node, remote, socket, self.tls.as_ref()).await;
+        let new_address = async {
+            while name.addresses.iter().all(|address| addresses.contains(address)) {
+                event_loop.sleep(LOOKUP_INTERVAL).await;
+                _ = name.look_up(&self.resolver).await;
+            }
+            Err(DialError::NewAddress)
         };
-        future::or(resolving, late).await
+        let link =
+            future::or(try_addresses(event_loop, &addresses, address::connect, may_greet, open), new_address);
+        let link = link.await.map_err(|error| lookup_error.unwrap_or(error))?;
+        self.answered = Some(link.remote);
+        Ok(Link { address: name.text.clone(), ..link })
     }
 }
 
-/// Tries one address after the other until one succeeds.
-async fn one_after_another<T>(
+impl Clock for EventLoop {
+    async fn sleep(&self, duration: Duration) {
+        self.reactor.sleep(duration).await;
+    }
+}
+
+/// Tries the addresses in the order in which they answer, until `open` succeeds. The handshakes follow each other,
+/// because two hellos at the same node would close each other's connections.
+async fn try_addresses<Socket, T>(
+    clock: &impl Clock,
     addresses: &[SocketAddr],
-    mut attempt: impl AsyncFnMut(SocketAddr) -> Result<T, AddressError>,
-) -> Result<T, Failures> {
+    attempt: impl AsyncFn(SocketAddr) -> io::Result<Socket>,
+    may_greet: MayGreet<'_>,
+    open: impl AsyncFn(SocketAddr, Socket) -> Result<T, AddressError>,
+) -> Result<T, DialError> {
+    let deadline = (HELLO_TIMEOUT / addresses.len() as u32).max(ADDRESS_TIMEOUT_MIN);
+    let mut untried = addresses.to_vec();
     let mut failures = Vec::new();
-    for address in addresses {
-        match attempt(*address).await {
-            Ok(found) => return Ok(found),
-            Err(error) => failures.push((*address, error)),
+    while !untried.is_empty()
+        && let Some((remote, socket)) =
+            within(clock, deadline, connect_to_any(clock, &untried, &attempt)).await
+    {
+        if socket.is_ok() && !may_greet(remote) {
+            return Err(DialError::Unneeded);
         }
+        let opened = within(clock, deadline, async { open(remote, socket?).await }).await;
+        match opened.unwrap_or(Err(AddressError::Deadline)) {
+            Ok(link) => return Ok(link),
+            Err(error) => failures.push((remote, error)),
+        }
+        untried.retain(|address| *address != remote);
     }
-    Err(Failures(failures))
+    failures.extend(untried.into_iter().map(|silent| (silent, AddressError::Deadline)));
+    Err(DialError::Addresses(Failures(failures)))
 }
 
-/// Connects to a replica. If TLS is optional, the connection is encrypted only if the replica uses TLS.
+/// Makes the handshake on a new connection. Connects again if the replica needs an older protocol version, or if TLS
+/// is optional and the replica does not use it.
 async fn open_link(
-    event_loop: &Rc<EventLoop>,
+    event_loop: &EventLoop,
     node: NodeId,
     remote: SocketAddr,
-    tls: Option<&TlsSettings>,
+    mut socket: TcpStream,
+    mut tls: Option<&TlsSettings>,
 ) -> Result<Link, AddressError> {
-    match open_link_in_any_version(event_loop, node, remote, tls).await {
-        Err(AddressError::Stream(StreamError::Tls(TlsError::NotTls)))
-            if tls.is_some_and(|tls| tls.is_optional) =>
-        {
-            open_link_in_any_version(event_loop, node, remote, None).await
+    let mut version = REPLICA_VERSION;
+    loop {
+        match shake_hands(event_loop, node, remote, socket, tls, version).await {
+            Err(AddressError::Stream(StreamError::Tls(TlsError::NotTls)))
+                if tls.is_some_and(|tls| tls.is_optional) =>
+            {
+                tls = None;
+            }
+            Err(AddressError::Refused(HelloRefusal::Version(older)))
+                if (VERSION..version).contains(&older) =>
+            {
+                event_loop.check_version(node, older).map_err(AddressError::NotOurs)?;
+                version = older;
+            }
+            result => return result,
         }
-        other => other,
+        socket = connect(event_loop, async || address::connect(remote).await).await?;
     }
 }
 
-/// Connects to a replica, and uses the newest protocol version that the replica accepts.
-async fn open_link_in_any_version(
-    event_loop: &Rc<EventLoop>,
+async fn shake_hands(
+    event_loop: &EventLoop,
     node: NodeId,
     remote: SocketAddr,
-    tls: Option<&TlsSettings>,
-) -> Result<Link, AddressError> {
-    match open_link_in_version(event_loop, node, remote, tls, REPLICA_VERSION).await {
-        Err(AddressError::Refused(HelloRefusal::Version(peer_version @ VERSION..REPLICA_VERSION))) => {
-            event_loop.check_version(node, peer_version).map_err(AddressError::NotOurs)?;
-            open_link_in_version(event_loop, node, remote, tls, peer_version).await
-        }
-        other => other,
-    }
-}
-
-async fn open_link_in_version(
-    event_loop: &Rc<EventLoop>,
-    node: NodeId,
-    remote: SocketAddr,
+    socket: TcpStream,
     tls: Option<&TlsSettings>,
     version: u16,
 ) -> Result<Link, AddressError> {
-    let socket = connect(&Remote { address: remote, reactor: &event_loop.reactor }).await?;
     let session = tls.map(TlsSettings::connect).transpose().map_err(StreamError::from)?;
     let stream = Stream::new(&event_loop.reactor, socket)?.secured(session.map(Into::into));
     let stream = Rc::new(stream);
@@ -458,22 +443,61 @@ mod tests {
         texts.map(|text| text.parse().unwrap())
     }
 
+    /// A clock on which a sleep takes one poll for each millisecond.
+    struct Polls;
+
+    impl Clock for Polls {
+        async fn sleep(&self, duration: Duration) {
+            for _ in 0..duration.as_millis() {
+                future::yield_now().await;
+            }
+        }
+    }
+
+    const REFUSING: &str = "[::1]:7502";
+    const SILENT: &str = "10.0.0.1:7502";
+    const OTHER: &str = "127.0.0.1:7502";
+    const RIGHT: &str = "10.0.0.2:7502";
+
+    /// Returns the result of a dial, and the addresses that it has sent a hello to.
+    fn dial<const N: usize>(texts: [&str; N], may_greet: bool) -> (Result<(), DialError>, Vec<String>) {
+        let greeted = std::cell::RefCell::new(Vec::new());
+        let attempt = async |address: SocketAddr| match address.to_string().as_str() {
+            REFUSING => Err(io::ErrorKind::ConnectionRefused.into()),
+            SILENT => future::pending().await,
+            text => Ok(text.to_owned()),
+        };
+        let open = async |_, text: String| {
+            greeted.borrow_mut().push(text.clone());
+            if text == OTHER { Err(AddressError::OtherNode(NodeId::try_from(3).unwrap())) } else { Ok(()) }
+        };
+        let result =
+            future::block_on(try_addresses(&Polls, &addresses(texts), attempt, &|_| may_greet, open));
+        (result, greeted.into_inner())
+    }
+
+    #[test]
+    fn no_hello_is_sent_while_the_old_connection_may_recover() {
+        let (result, greeted) = dial([REFUSING, RIGHT], false);
+        assert!(matches!(result, Err(DialError::Unneeded)) && greeted.is_empty());
+    }
+
+    #[test]
+    fn only_the_first_address_that_works_gets_a_hello() {
+        assert_eq!(dial([RIGHT, OTHER], true).1, [RIGHT]);
+    }
+
     #[test]
     fn every_address_is_tried_until_the_right_node_answers() {
-        let [refusing, other, right] = addresses(["[::1]:7502", "127.0.0.1:7502", "10.0.0.2:7502"]);
-        let attempt = async |address| match address {
-            _ if address == refusing => Err(io::Error::from(io::ErrorKind::ConnectionRefused).into()),
-            _ if address == other => Err(AddressError::OtherNode(NodeId::try_from(3).unwrap())),
-            _ => Ok(address),
-        };
-        let found = smol::block_on(one_after_another(&[refusing, other, right], attempt));
-        assert_eq!(found.unwrap(), right);
-        let failures =
-            smol::block_on(one_after_another(&[refusing, other], attempt)).unwrap_err().to_string();
+        let (result, greeted) = dial([SILENT, REFUSING, OTHER, RIGHT], true);
+        result.unwrap();
+        assert_eq!(greeted, [OTHER, RIGHT]);
+        let failures = dial([SILENT, REFUSING, OTHER], true).0.unwrap_err().to_string();
         assert_eq!(
             failures,
             "at [::1]:7502 the node cannot be reached: connection refused; at 127.0.0.1:7502 node 3 \
-             answers instead of the expected one: correct the address"
+             answers instead of the expected one: correct the address; at 10.0.0.1:7502 the node did not \
+             answer in time"
         );
     }
 

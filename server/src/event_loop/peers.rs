@@ -15,9 +15,8 @@ use quorate_protocol::{Member, REPLICA_VERSION, frame, limits};
 use super::EventLoop;
 use super::clients::{refuse, refuse_unread};
 use super::dial::{Link, PeerDialer, WarningLimiter};
-use crate::net::address::Remote;
 use crate::net::guard::Port;
-use crate::net::redial::{Pauses, wait_until_stuck};
+use crate::net::redial::{MayGreet, Pauses, replacement};
 use crate::net::stream::{Receiver, Stream, StreamError};
 use crate::node::{Event, LinkFault, LinkState};
 
@@ -29,35 +28,22 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
     loop {
         let replica_connected = event_loop.replica_connected.listen();
         let dialled = event_loop.now();
-        match dialer.dial(&event_loop).await {
-            Ok(Link { address, remote, stream, receiver, incarnation, version }) => {
-                tracing::info!(%node, address = %remote, "connected to a node");
+        match dialer.dial(&event_loop, &|_| true).await {
+            Ok(link) => {
                 let connected = event_loop.now();
                 warnings = WarningLimiter::default();
-                event_loop.note_version(node, version);
-                event_loop.add_peer(Member { node, incarnation }, stream.clone(), version);
-                event_loop.note_link(node, LinkState::Up { address: address.clone(), incarnation });
-                let error = use_until_end(&event_loop, &stream, receiver).await;
-                event_loop.remove_peer(node);
-                let why = format!("the connection has ended: {error}");
-                event_loop.note_link(node, LinkState::Down { address, fault: LinkFault::NotReached, why });
-                if !event_loop.node.borrow().may_be_raising_origin(node) {
-                    tracing::warn!(
-                        %node, address = %remote,
-                        "lost the link to a node, connecting again: {error}"
-                    );
-                }
+                use_until_lost(&event_loop, &mut dialer, link).await;
                 event_loop.reactor.sleep(pauses.after_loss(event_loop.now().saturating_sub(connected))).await;
             }
             Err(error) => {
-                let state = error.link_state(&dialer.address);
+                let state = error.link_state(&dialer.known.text);
                 // A node that raises its origin keeps listening, but answers nothing.
                 let is_expected = matches!(state, LinkState::Down { fault: LinkFault::NotReached, .. })
                     && event_loop.node.borrow().may_be_raising_origin(node);
                 event_loop.note_link(node, state);
                 if !is_expected && warnings.is_due(event_loop.now(), &error.to_string()) {
                     tracing::warn!(
-                        %node, address = dialer.address,
+                        %node, address = dialer.known.text,
                         "cannot connect to a node, trying again: {error}"
                     );
                 }
@@ -69,16 +55,37 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
     }
 }
 
-/// Sends on a connection that this node has opened, until it ends or a new one would do better.
-async fn use_until_end(event_loop: &EventLoop, stream: &Stream, receiver: Receiver) -> StreamError {
-    let ended =
-        future::or(wait_for_close(event_loop, stream, receiver), stream.keep_writing(|| event_loop.now()));
-    let stuck = async {
-        let remote = Remote { address: stream.remote, reactor: &event_loop.reactor };
-        wait_until_stuck(&remote, || stream.unacknowledged_for()).await;
-        StreamError::Stuck
-    };
-    future::or(ended, stuck).await
+/// Sends on a connection that this node has opened, and on each that replaces a silent one, until one of them ends.
+async fn use_until_lost(event_loop: &EventLoop, dialer: &mut PeerDialer, mut link: Link) {
+    let node = dialer.node;
+    loop {
+        let Link { address, remote, stream, receiver, incarnation, version } = link;
+        tracing::info!(%node, address = %remote, "connected to a node");
+        event_loop.note_version(node, version);
+        event_loop.add_peer(Member { node, incarnation }, stream.clone(), version);
+        event_loop.note_link(node, LinkState::Up { address: address.clone(), incarnation });
+        let dial = async |may_greet: MayGreet<'_>| dialer.dial(event_loop, may_greet).await.ok();
+        let replaced = replacement(event_loop, remote, || stream.unacknowledged_for(), dial);
+        let ended = future::or(
+            wait_for_close(event_loop, &stream, receiver),
+            stream.keep_writing(|| event_loop.now()),
+        );
+        // The replacement comes first, because the other node closes the old connection right after its welcome.
+        let next = future::or(async { Ok(replaced.await) }, async { Err(ended.await) }).await;
+        event_loop.remove_peer(node);
+        link = match next {
+            Ok(next) => next,
+            Err(error) => {
+                let why = format!("the connection has ended: {error}");
+                event_loop.note_link(node, LinkState::Down { address, fault: LinkFault::NotReached, why });
+                if !event_loop.node.borrow().may_be_raising_origin(node) {
+                    tracing::warn!(%node, address = %remote, "lost the link to a node, connecting again: {error}");
+                }
+                return;
+            }
+        };
+        tracing::warn!(%node, address = %remote, "replaced the link to a node: its packets were lost for seconds");
+    }
 }
 
 /// Waits for the end of a connection that this node has opened. The other replica must not send anything on

@@ -2,18 +2,15 @@
 //!
 //! A name usually has one address per IP version, and a hosts file may give it another address on each
 //! machine. Only an attempt shows which of them work (getaddrinfo(3)). A replica therefore listens on all
-//! addresses of its name that belong to its machine, and tries all addresses of another replica in turn.
+//! addresses of its name that belong to its machine, and tries all addresses of another replica.
 
 use std::fmt;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_net::TcpStream;
-
-use super::reactor::Reactor;
-use super::redial::Destination;
+use smol::Task;
 
 /// At most this number of addresses are used for one host name.
 const ADDRESSES_MAX: usize = 16;
@@ -62,6 +59,34 @@ impl fmt::Debug for Resolver {
     }
 }
 
+/// The `HOST:PORT` of another node, and what is known about its addresses.
+pub(crate) struct Name {
+    pub(crate) text: String,
+    /// What the last successful lookup has found.
+    pub(crate) addresses: Vec<SocketAddr>,
+    lookup: Option<Task<io::Result<Vec<SocketAddr>>>>,
+}
+
+impl Name {
+    pub(crate) fn new(text: String) -> Self {
+        Self { text, addresses: Vec::new(), lookup: None }
+    }
+
+    /// Updates the addresses. The lookup may block, so it runs in another thread. If this future is dropped, the next
+    /// call waits for the same lookup. So even a very slow name server is heard, and holds up only one thread.
+    pub(crate) async fn look_up(&mut self, resolver: &Resolver) -> io::Result<()> {
+        if let Ok(address) = self.text.parse() {
+            self.addresses = vec![address];
+            return Ok(());
+        }
+        let (resolver, text) = (resolver.clone(), self.text.clone());
+        let found = self.lookup.get_or_insert_with(|| smol::unblock(move || resolver.resolve(&text))).await;
+        self.lookup = None;
+        self.addresses = found?;
+        Ok(())
+    }
+}
+
 /// Joins items with "and", for a log line or an error text.
 pub(crate) fn joined(several: &[impl ToString]) -> String {
     several.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ")
@@ -70,24 +95,6 @@ pub(crate) fn joined(several: &[impl ToString]) -> String {
 /// Opens a connection to another node.
 pub(crate) async fn connect(remote: SocketAddr) -> io::Result<TcpStream> {
     TcpStream::connect(remote).await.and_then(reject_self_connection)
-}
-
-/// The address of another node, as the event loop dials it.
-pub(crate) struct Remote<'a> {
-    pub(crate) address: SocketAddr,
-    pub(crate) reactor: &'a Reactor,
-}
-
-impl Destination for Remote<'_> {
-    type Connection = TcpStream;
-
-    async fn attempt(&self) -> io::Result<TcpStream> {
-        connect(self.address).await
-    }
-
-    async fn sleep(&self, duration: Duration) {
-        self.reactor.sleep(duration).await;
-    }
 }
 
 /// Refuses a connection that leads back to its own socket. The kernel chooses the local port. If no process
@@ -114,6 +121,20 @@ mod tests {
         let nothing = Resolver::new(|_| Ok(Vec::new()));
         assert!(nothing.resolve("node:7").is_err());
         assert_eq!(nothing.resolve("127.0.0.1:7").unwrap(), [second], "it is no name");
+    }
+
+    #[test]
+    fn a_slow_lookup_outlasts_its_caller_and_a_failed_one_keeps_the_addresses() {
+        let address = "127.0.0.1:7".parse().unwrap();
+        let (answer, answers) = smol::channel::unbounded();
+        let slow = Resolver::new(move |_| Ok(answers.recv_blocking().unwrap()));
+        let failing = Resolver::new(|_| Ok(Vec::new()));
+        let mut name = Name::new("node:7".to_owned());
+        assert!(smol::block_on(smol::future::poll_once(name.look_up(&slow))).is_none());
+        answer.send_blocking(vec![address]).unwrap();
+        smol::block_on(name.look_up(&failing)).expect("the first lookup answers");
+        smol::block_on(name.look_up(&failing)).unwrap_err();
+        assert_eq!(name.addresses, [address]);
     }
 
     #[test]

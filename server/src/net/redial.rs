@@ -4,18 +4,18 @@
 //! silent for another 6 s, and an attempt to connect behaves alike. So a node does not rely on these timers:
 //!
 //! - While an address is silent, the node begins a new attempt four times a second.
-//! - While a connection is silent, the node makes such attempts beside it. It gives the connection up only once an
-//!   attempt has succeeded. So a connection stays if it is merely slow, as a new one would be no faster.
+//! - While a connection is silent, the node dials beside it, and changes over once that handshake has succeeded. So a
+//!   connection stays if it is merely slow, or if no new one works, as with an expired certificate.
 
+use std::cell::Cell;
 use std::future::poll_fn;
-use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_lite::future;
 
-use super::HELLO_TIMEOUT;
 use crate::mutant::{Mutant, is_on};
 
 /// The time between two attempts at a silent address, and between two looks at a connection.
@@ -27,8 +27,8 @@ const ATTEMPTS_MAX: usize = 4;
 /// A connection is silent if nothing was acknowledged for this long.
 pub(super) const SILENCE_MIN: Duration = Duration::from_millis(800);
 
-/// A silence is a blackout if the two attempts of this time fail. Both are made before TCP's third try, so no blackout
-/// that has outlasted that try is missed.
+/// A silence is a blackout if the address accepts neither of the two attempts of this time. Both are made before TCP's
+/// third try, so no blackout that has outlasted that try is missed.
 const BLACKOUT_TEST: Duration = Duration::from_millis(450);
 
 /// The silence after which a connection is replaced in a blackout. TCP repeats a packet after 0.2, 0.6 and 1.4 s,
@@ -49,57 +49,74 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// following pauses grow from this one.
 const PAUSE_AFTER_LOSS: Duration = Duration::from_millis(1);
 
-/// An address on the real or the simulated network.
-pub(crate) trait Destination {
-    type Connection;
-
-    /// Makes one attempt to connect, which does not end while the address is silent.
-    async fn attempt(&self) -> io::Result<Self::Connection>;
-
+/// The real or the simulated time.
+pub(crate) trait Clock {
     async fn sleep(&self, duration: Duration);
 }
 
-/// Connects as soon as the network lets it. The first attempt that ends decides, so a refusal is reported at once.
-pub(crate) async fn connect<D: Destination>(destination: &D) -> io::Result<D::Connection> {
+/// Whether a dial may send its hello on a new connection to this address. A hello makes the other node close the
+/// dialling node's earlier connection.
+pub(crate) type MayGreet<'a> = &'a dyn Fn(SocketAddr) -> bool;
+
+/// Connects as soon as the network lets it. An `attempt` does not end while the address is silent. The first one that
+/// ends decides, so a refusal is reported at once.
+pub(crate) async fn connect<T>(clock: &impl Clock, attempt: impl AsyncFn() -> T) -> T {
     let mut attempts = Vec::new();
     loop {
         if attempts.len() == ATTEMPTS_MAX {
             drop(attempts.remove(1));
         }
         if attempts.is_empty() || !is_on(Mutant::SilentAddressAwaited) {
-            attempts.push(Box::pin(destination.attempt()));
+            attempts.push(Box::pin(attempt()));
         }
         let first_result = poll_fn(|context| poll_any(&mut attempts, context));
-        if let Some(result) = within(destination, ATTEMPT_INTERVAL, first_result).await {
+        if let Some(result) = within(clock, ATTEMPT_INTERVAL, first_result).await {
             return result;
         }
     }
 }
 
-/// Waits until a connection is silent although its address accepts a new one. `unacknowledged_for` returns the length
-/// of the present silence.
-///
-/// The new connection is closed without a hello, which would make the other node close the old one.
-pub(crate) async fn wait_until_stuck(
-    destination: &impl Destination,
-    unacknowledged_for: impl Fn() -> Duration,
-) {
-    let accepts_within =
-        async |time| matches!(within(destination, time, connect(destination)).await, Some(Ok(_)));
-    loop {
-        destination.sleep(ATTEMPT_INTERVAL).await;
-        if unacknowledged_for() < SILENCE_MIN || is_on(Mutant::SilentLinkKept) {
-            continue;
+/// Like [`connect`], at whichever address answers first. The others are tried only if the first one is silent.
+pub(crate) async fn connect_to_any<T>(
+    clock: &impl Clock,
+    addresses: &[SocketAddr],
+    attempt: impl AsyncFn(SocketAddr) -> T,
+) -> (SocketAddr, T) {
+    let connect_to = async |address| {
+        if address != addresses[0] {
+            clock.sleep(ATTEMPT_INTERVAL).await;
         }
-        let is_blackout = !accepts_within(BLACKOUT_TEST).await;
-        let patience = if is_blackout { BLACKOUT_PATIENCE } else { LOSS_PATIENCE };
-        while unacknowledged_for() >= SILENCE_MIN {
-            // On a full link, an attempt queues behind the connection's packets. So these are acknowledged by its end.
-            let is_overdue = || unacknowledged_for() >= patience;
-            if is_overdue() && accepts_within(HELLO_TIMEOUT).await && is_overdue() {
-                return;
+        (address, connect(clock, async || attempt(address).await).await)
+    };
+    let mut attempts: Vec<_> = addresses.iter().map(|address| Box::pin(connect_to(*address))).collect();
+    poll_fn(|context| poll_any(&mut attempts, context)).await
+}
+
+/// Dials whenever the connection to `remote` is silent, and returns the first link whose handshake has succeeded.
+/// `unacknowledged_for` returns the length of the present silence.
+pub(crate) async fn replacement<Link>(
+    clock: &impl Clock,
+    remote: SocketAddr,
+    unacknowledged_for: impl Fn() -> Duration,
+    mut dial: impl AsyncFnMut(MayGreet<'_>) -> Option<Link>,
+) -> Link {
+    loop {
+        clock.sleep(ATTEMPT_INTERVAL).await;
+        let test_end = unacknowledged_for() + BLACKOUT_TEST;
+        let patience = Cell::new(BLACKOUT_PATIENCE);
+        // On a full link, a new connection queues behind the old one's packets. So these are acknowledged by now.
+        let may_greet = |address| {
+            if address == remote && unacknowledged_for() < test_end {
+                patience.set(LOSS_PATIENCE);
             }
-            destination.sleep(ATTEMPT_INTERVAL).await;
+            unacknowledged_for() >= patience.get()
+        };
+        while unacknowledged_for() >= SILENCE_MIN && !is_on(Mutant::SilentLinkKept) {
+            let is_waiting = (test_end..patience.get()).contains(&unacknowledged_for());
+            if !is_waiting && let Some(link) = dial(&may_greet).await {
+                return link;
+            }
+            clock.sleep(ATTEMPT_INTERVAL).await;
         }
     }
 }
@@ -152,7 +169,7 @@ fn poll_any<F: Future>(futures: &mut [Pin<Box<F>>], context: &mut Context<'_>) -
 
 /// Runs `work`, and drops it if it takes longer than `duration`.
 pub(crate) async fn within<T>(
-    clock: &impl Destination,
+    clock: &impl Clock,
     duration: Duration,
     work: impl Future<Output = T>,
 ) -> Option<T> {
@@ -166,6 +183,7 @@ pub(crate) async fn within<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::net::HELLO_TIMEOUT;
 
     #[test]
     fn an_address_that_refuses_is_dialled_once_a_second_in_the_end() {

@@ -82,8 +82,6 @@ impl Output {
 pub(crate) enum StreamError {
     #[error("the connection was closed")]
     Closed,
-    #[error("packets were lost for seconds, and a new connection is quicker than TCP's next try")]
-    Stuck,
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]

@@ -34,6 +34,8 @@ mod restore_checks;
 mod secrets;
 mod shards;
 mod signals;
+#[cfg(target_os = "linux")]
+mod silent_links;
 mod stored;
 mod streams;
 mod support;

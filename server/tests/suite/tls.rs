@@ -20,8 +20,8 @@ use quorate_server::testing::TestCluster;
 use quorate_tls::{AUTHORITY, CERTIFICATE, Files, Identity, KEY, Owner, Tls};
 
 /// The files of all nodes of a cluster and of a client, each in a directory of its own.
-struct Everybody {
-    directory: PathBuf,
+pub(crate) struct Everybody {
+    pub(crate) directory: PathBuf,
 }
 
 impl Everybody {
@@ -30,12 +30,12 @@ impl Everybody {
         nodes.chain([(Identity::Client("ann".into()), self.client())])
     }
 
-    fn client(&self) -> PathBuf {
+    pub(crate) fn client(&self) -> PathBuf {
         self.directory.join("ann")
     }
 
     /// Gives everybody a new certificate. They trust these authorities.
-    fn issue(&self, authority: &Authority, trusted: &[&Authority]) {
+    pub(crate) fn issue(&self, authority: &Authority, trusted: &[&Authority]) {
         for (identity, directory) in self.all() {
             put(&directory, &Files { authority: contents(trusted), ..issue(authority, &identity) });
         }
@@ -70,7 +70,7 @@ fn client(server: &str, tls: &Path, deadline: Duration) -> Client {
 }
 
 /// Whether a server accepts a client with these files, and soon.
-fn accepts(server: &str, tls: &Path) -> bool {
+pub(crate) fn accepts(server: &str, tls: &Path) -> bool {
     smol::block_on(client(server, tls, Duration::from_millis(500)).ping()).is_ok()
 }
 

@@ -2,7 +2,7 @@
 //! connected, and sends only on these connections.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use super::tasks::{Task, sleep, spawn, within};
 use super::text::shown_peer_message;
 use super::{Notice, Scenario, World, with};
 use crate::net::HELLO_TIMEOUT;
-use crate::net::redial::{Destination, Pauses, connect, wait_until_stuck};
+use crate::net::redial::{Clock, MayGreet, Pauses, connect, replacement};
 use crate::node::{Event, LinkFault, LinkState};
 use crate::sim::effects::encoded;
 use crate::sim::process::Process;
@@ -62,19 +62,9 @@ impl Greeting {
 
 type Meet = fn(&mut Process, &ReplicaIdentity, &str) -> Result<(), HelloRefusal>;
 
-/// The address of another node, as the machine `from` dials it.
-struct Remote {
-    from: Host,
-    address: SocketAddr,
-}
+pub(crate) struct SimulatedClock;
 
-impl Destination for Remote {
-    type Connection = Stream;
-
-    async fn attempt(&self) -> io::Result<Stream> {
-        Stream::connect(self.from, self.address).await
-    }
-
+impl Clock for SimulatedClock {
     async fn sleep(&self, duration: Duration) {
         sleep(micros(duration)).await;
     }
@@ -86,19 +76,26 @@ async fn keep_link<S: Scenario>(host: Host, to: NodeId, address: SocketAddr) {
         with(|world: &mut World<S>| world.arrives(host, Arrived::Link(to, Some(state))));
     };
     let since = |moment| Duration::from_micros(now() - moment);
+    let dial = async |may_greet: MayGreet<'_>| {
+        let dialed = within(micros(HELLO_TIMEOUT), dial::<S>(host, to, address, may_greet)).await;
+        dialed.unwrap_or(Err(LinkFault::NotReached))
+    };
     let mut pauses = Pauses::new();
     loop {
         let has_accepted = with(|world: &mut World<S>| world.life(host).peers.has_accepted.listen());
         let dialled_at = now();
-        let dialed = within(micros(HELLO_TIMEOUT), dial::<S>(host, to, address)).await;
-        match dialed.unwrap_or(Err(LinkFault::NotReached)) {
-            Ok(stream) => {
+        match dial(&|_| true).await {
+            Ok(mut stream) => {
                 let connected_at = now();
-                let stuck = async {
-                    wait_until_stuck(&Remote { from: host, address }, || stream.unacknowledged_for()).await;
+                loop {
+                    let dial = async |may_greet: MayGreet<'_>| dial(may_greet).await.ok();
+                    let replaced =
+                        replacement(&SimulatedClock, address, || stream.unacknowledged_for(), dial);
+                    let ended = async { stream.receive().await.and(None) };
+                    let Some(next) = future::or(async { Some(replaced.await) }, ended).await else { break };
                     count(STUCK_LINKS);
-                };
-                future::or(async { _ = stream.receive().await }, stuck).await;
+                    stream = next;
+                }
                 with(|world: &mut World<S>| world.hang_up(host, to));
                 down(LinkFault::NotReached);
                 sleep(micros(pauses.after_loss(since(connected_at)))).await;
@@ -113,12 +110,22 @@ async fn keep_link<S: Scenario>(host: Host, to: NodeId, address: SocketAddr) {
     }
 }
 
-async fn dial<S: Scenario>(host: Host, to: NodeId, address: SocketAddr) -> Result<Rc<Stream>, LinkFault> {
-    let stream = connect(&Remote { from: host, address }).await.map_err(|error| match error.kind() {
+/// Opens a connection, which takes the place of the earlier one.
+async fn dial<S: Scenario>(
+    host: Host,
+    to: NodeId,
+    address: SocketAddr,
+    may_greet: MayGreet<'_>,
+) -> Result<Rc<Stream>, LinkFault> {
+    let connected = connect(&SimulatedClock, async || Stream::connect(host, address).await).await;
+    let stream = connected.map_err(|error| match error.kind() {
         ErrorKind::ConnectionRefused => LinkFault::NotListening,
         _ => LinkFault::NotReached,
     })?;
     running::<S>(host).await;
+    if !may_greet(address) {
+        return Err(LinkFault::NotReached);
+    }
     stream.send(&encoded(&with(|world: &mut World<S>| world.greeting(host, to))));
     let reply = stream.receive_one().await.ok_or(LinkFault::NotReached)?;
     let welcome = match parse::<Result<Greeting, HelloRefusal>>(&reply).unwrap() {
@@ -135,6 +142,7 @@ async fn dial<S: Scenario>(host: Host, to: NodeId, address: SocketAddr) -> Resul
         world.carry_out(host);
         let version = met.map_err(|_| LinkFault::Refused)?;
         let stream = Rc::new(stream);
+        world.hang_up(host, to);
         world.life(host).process.effects.versions.insert(to, version);
         world.life(host).peers.outgoing.insert(to, stream.clone());
         world.node_note(host, || format!("has connected to {to}"));
