@@ -7,7 +7,7 @@ use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{ContentArrangement, Table};
 use quorate_client::internal::{self, Depth, join_all};
 use quorate_client::shards::overview::{ClusterReport, Flaw, FlawKind, Survey};
-use quorate_client::{Client, Error, ErrorKind, Role};
+use quorate_client::{Client, Error, ErrorKind, ProblemKind, Role};
 use quorate_command_line::size;
 use quorate_protocol::ClusterId;
 use quorate_protocol::shard::{Location, Move, Report, ShardId, Slots, Standing, State};
@@ -43,6 +43,7 @@ struct Shard {
 enum Verdict {
     DifferentClusters,
     SlotsOwnedTwice,
+    SplitBrain(Vec<ShardId>),
     SlotsUnowned,
     WritesStopped(Vec<ShardId>),
     HasProblems(BTreeSet<ShardId>),
@@ -55,6 +56,12 @@ impl Verdict {
             Self::DifferentClusters => "the addresses lead to different clusters".into(),
             Self::SlotsOwnedTwice => {
                 "some slots have two owners: clients can read different values, and hold the same lock".into()
+            }
+            Self::SplitBrain(shards) => {
+                format!(
+                    "split brain: two clusters may take writes to the same keys: see {}",
+                    numbered("shard", shards)
+                )
             }
             Self::SlotsUnowned => "some keys cannot be used: their slots have no owner".into(),
             Self::WritesStopped(shards) => {
@@ -77,6 +84,8 @@ enum Health {
     Well,
     HasProblems,
     TakesNoWrites,
+    /// After a takeover, both the old and the new cluster run. Either may take writes.
+    SplitBrain,
     Restored,
     NotAdded,
     /// Only a restored shard names this shard. A restored copy must not lead to its original cluster.
@@ -93,6 +102,7 @@ impl Health {
             Self::Well => "well",
             Self::HasProblems => "has problems",
             Self::TakesNoWrites => "takes no writes",
+            Self::SplitBrain => "split brain",
             Self::Restored => "restored",
             Self::NotAdded => "not added",
             Self::NotAsked => "not asked",
@@ -246,11 +256,13 @@ impl Overview {
             !shard.slots.is_empty()
                 && ![Health::Well, Health::HasProblems, Health::NotAsked].contains(&shard.health().0)
         };
+        let split = self.shards_where(|shard| shard.health().0 == Health::SplitBrain);
         match self.shards_where(stops) {
             _ if self.worst_flaw() == Some(FlawKind::Foreign) => Verdict::DifferentClusters,
             _ if self.worst_flaw().is_some_and(|worst| worst <= FlawKind::Replaced) => {
                 Verdict::SlotsOwnedTwice
             }
+            _ if !split.is_empty() => Verdict::SplitBrain(split),
             _ if !self.survey.unowned().is_empty() => Verdict::SlotsUnowned,
             stopped if !stopped.is_empty() => Verdict::WritesStopped(stopped),
             _ if !ill.is_empty() => Verdict::HasProblems(ill),
@@ -363,6 +375,7 @@ impl Shard {
     fn health(&self) -> (Health, Option<String>) {
         let is_replaced = answers(&self.nodes)
             .any(|answer| answer.cluster.is_some_and(|cluster| cluster != self.location.cluster));
+        let is_split = answers(&self.nodes).any(|answer| answer.problem(ProblemKind::SplitBrain).is_some());
         let health = match (&self.report, self.state()) {
             (_, Some(state)) if state.is_restored => Health::Restored,
             (Ok(_), None) => Health::NotAdded,
@@ -370,6 +383,7 @@ impl Shard {
             (Err(_), _) if is_replaced => Health::Replaced,
             (Err(error), _) if error.kind() == ErrorKind::Refused => Health::Refuses,
             (Ok(_), _) if self.nodes_up() > 0 => match summary::verdict(&self.nodes) {
+                (_, words) if is_split => return (Health::SplitBrain, Some(words)),
                 (summary::Verdict::Well, _) => Health::Well,
                 (summary::Verdict::HasProblems, words) => return (Health::HasProblems, Some(words)),
                 (summary::Verdict::Unusable, words) => return (Health::TakesNoWrites, Some(words)),
@@ -378,4 +392,37 @@ impl Shard {
         };
         (health, None)
     }
+}
+
+#[test]
+fn a_shard_with_a_split_brain_is_not_said_to_take_no_writes() {
+    use super::tests::{reported, status};
+
+    let cluster = ClusterId([1; 16]);
+    let location = Location::new(cluster, vec!["127.0.0.1:7401".into()]);
+    let state = State {
+        map: quorate_protocol::shard::Map::new(vec![location.clone()]),
+        owned: Slots::all(),
+        is_divided: false,
+        is_restored: false,
+        is_sweeping: false,
+        last_move: 0,
+        moving: None,
+    };
+    let report = Report {
+        cluster,
+        name: "quorate".into(),
+        addresses: location.addresses.clone(),
+        shard: 1,
+        token: quorate_protocol::request::Token { term: 1, index: 1 },
+        keys: 0,
+        batches_across_slots: 0,
+        state: Some(state),
+    };
+    let nodes = vec![reported(status(1), &[(ProblemKind::SplitBrain, 2, "the old cluster runs")])];
+    let shards = vec![Shard { id: 1, location, slots: Slots::all(), report: Ok(report), nodes }];
+    let overview = Overview { survey: Survey::new(Vec::new(), Vec::new()), flaws: Vec::new(), shards };
+    assert!(overview.headline().starts_with("split brain: "), "{}", overview.headline());
+    let table = overview.table().to_string();
+    assert!(table.contains("split brain") && !table.contains("no writes"), "{table}");
 }

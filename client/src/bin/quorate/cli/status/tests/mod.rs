@@ -123,7 +123,7 @@ fn silent(node: u8) -> QueriedServer {
 }
 
 /// The answer of a node that reports its health. The incarnation of each member is its number.
-fn reported(status: Status<'_>, problems: &[(ProblemKind, u8, &str)]) -> QueriedServer {
+pub(super) fn reported(status: Status<'_>, problems: &[(ProblemKind, u8, &str)]) -> QueriedServer {
     let own = status.node.get();
     let is_down = |node| {
         problems
