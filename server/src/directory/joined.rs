@@ -25,6 +25,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use quorate_protocol::entry::MembershipChange;
+use quorate_protocol::shard::ShardId;
 use quorate_protocol::{Incarnation, Leadership, Members, NodeId, NodeSet, limits, parse};
 use serde::{Deserialize, Serialize};
 
@@ -35,14 +36,15 @@ use super::error::{DirectoryError, failed};
 use super::small_file::SmallFile;
 use super::{
     DirectoryLock, IDENTITY, IDENTITY_TEMPORARY, Identity, JOINED, LOCK, MEMBERS, MEMBERS_COPY,
-    MEMBERS_TEMPORARY, VOTES, VoteFile, create_durably, is_system_file, refuse_if_not_ours, store_members,
+    MEMBERS_TEMPORARY, SHARD, VOTES, VoteFile, create_durably, is_system_file, refuse_if_not_ours, shard,
+    store_members,
 };
 
 /// Only these files can remain if the creation of a new node's directory is interrupted. The creation is then
 /// repeated. Any other file shows that the directory is used for something else: for instance, a node that
 /// has run also has the directory `log`.
-const UNFINISHED_FILES: [&str; 8] =
-    [LOCK, VOTES[0], VOTES[1], MEMBERS, MEMBERS_COPY, MEMBERS_TEMPORARY, JOINED, IDENTITY_TEMPORARY];
+const UNFINISHED_FILES: [&str; 9] =
+    [LOCK, VOTES[0], VOTES[1], MEMBERS, MEMBERS_COPY, MEMBERS_TEMPORARY, JOINED, SHARD, IDENTITY_TEMPORARY];
 
 const FILE: SmallFile = SmallFile {
     magic: *b"QRMJOIN\n",
@@ -99,7 +101,8 @@ pub(crate) fn load_joined(
 
 /// Creates the data directory of the new node `node` of an existing cluster. `cluster` is the cluster's name.
 /// `fresh` is a new random number that identifies the directory. `members` is the answer of a member to
-/// `Operation::Members`. If the directory has an identity already, nothing changes.
+/// `Operation::Members`. `awaited_shard` is the shard that the cluster waits to become, if any. If the directory has an
+/// identity already, nothing changes.
 ///
 /// The caller must not hold the directory's lock, because this function takes it while it works.
 pub fn create_joined(
@@ -109,6 +112,7 @@ pub fn create_joined(
     node: NodeId,
     fresh: Incarnation,
     members: &Members,
+    awaited_shard: Option<ShardId>,
 ) -> Result<(), DirectoryError> {
     create_durably(disk, directory)?;
     if !is_unfinished(&disk.list(directory).map_err(failed("list", directory))?) {
@@ -123,9 +127,9 @@ pub fn create_joined(
         .map_err(|why| DirectoryError::CannotJoin { path: directory.to_owned(), why })?;
     // An interrupted creation may have left vote files. They contain the random id (incarnation) that the
     // earlier attempt gave the directory. With the new id, `VoteFile::open` would report that this node's
-    // vote is lost.
-    for vote in VOTES.into_iter().filter(|vote| names.iter().any(|name| name == vote)) {
-        let path = directory.join(vote);
+    // vote is lost. The earlier attempt may also have asked another cluster, with another shard.
+    for left in names.iter().filter(|name| VOTES.contains(&name.as_str()) || *name == SHARD) {
+        let path = directory.join(left);
         disk.remove(&path).map_err(failed("remove", &path))?;
     }
     // `VoteFile::open` creates the vote files only if the identity says that the cluster has not formed.
@@ -134,6 +138,9 @@ pub fn create_joined(
     VoteFile::open(disk, directory, &new)?;
     store_members(disk, directory, &known_members(&identity, members))?;
     JoinedCluster::of(members).store(disk, directory)?;
+    if let Some(awaited) = awaited_shard {
+        shard::store(disk, directory, awaited)?;
+    }
     identity.store(disk, directory)
 }
 

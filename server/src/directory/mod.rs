@@ -8,6 +8,7 @@
 //! DIR/held               where a damaged log ended, until it is repaired (R8) held.rs
 //! DIR/members, members-b the members and the quorum, in two copies            members.rs
 //! DIR/joined             what a node was told when it joined its cluster      joined.rs
+//! DIR/shard              the shard that this cluster then waited to become    shard.rs
 //! DIR/boot               exists while a node with durability=os runs (R30)    boot.rs
 //! DIR/diverged           exists if the node differs from a majority (R31)     marks.rs
 //! DIR/second-cluster     exists if the node began a second cluster (R26)      marks.rs
@@ -53,6 +54,7 @@ mod marks;
 mod members;
 mod recovered;
 mod replacement;
+mod shard;
 pub(crate) mod small_file;
 #[cfg(test)]
 pub(crate) mod trace_disk;
@@ -75,6 +77,7 @@ pub use joined::create_joined;
 pub(crate) use joined::{JoinedCluster, load_joined};
 pub use lock::DirectoryLock;
 pub use marks::Mark;
+pub(crate) use shard::load_awaited_shard;
 pub use vote::{DamagedCopy, VoteFile};
 
 pub(crate) use boot::check as check_boot;
@@ -102,6 +105,7 @@ pub(crate) const MEMBERS: &str = "members";
 pub(crate) const MEMBERS_COPY: &str = "members-b";
 pub(crate) const MEMBERS_TEMPORARY: &str = "members.tmp";
 pub(crate) const JOINED: &str = "joined";
+const SHARD: &str = "shard";
 pub(crate) const BOOT: &str = "boot";
 pub(crate) const BOOT_TEMPORARY: &str = "boot.tmp";
 pub(crate) const CHECKSUM: &str = "checksum";
@@ -141,6 +145,7 @@ pub(crate) const DATA_NAMES: &[&str] = &[
     MEMBERS_COPY,
     MEMBERS_TEMPORARY,
     JOINED,
+    SHARD,
     BOOT,
     BOOT_TEMPORARY,
     CHECKSUM,

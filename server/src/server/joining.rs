@@ -4,29 +4,31 @@
 //! asks again until it gets an answer, because the member may be down or busy. From the answer, it creates
 //! its data directory. At later starts, the directory has the settings, and no member is asked.
 //!
+//! A cluster that waits to become a shard has the number only in the settings of its nodes. The replica asks for that,
+//! too, and stores it. Otherwise it would serve all keys as the leader.
+//!
 //! The replica is no member yet. It connects to the members, which refuse it until the cluster is told to add
 //! it.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_protocol::request::Operation;
+use quorate_protocol::request::{Consistency, Operation};
 use quorate_protocol::response::{Outcome, Refusal};
+use quorate_protocol::shard::{self, ShardId};
 use quorate_protocol::{Index, Members, NodeId};
 use smol::Timer;
 
 use super::probe::{Probe, ProbeError, within};
-use super::{ServerError, ServerSettings};
+use super::{ExtendedSettings, ServerError, ServerSettings};
 use crate::clock::Clock;
 use crate::directory::{self, DirectoryError, DirectorySettings, IDENTITY, Identity, JoinedCluster};
 use crate::disk::Disk;
 use crate::event_loop::dial::{NAME_TIMEOUT, WarningLimiter};
 use crate::http::Inquiries;
 use crate::net::HELLO_TIMEOUT;
-use crate::net::tls::TlsSettings;
-use crate::node::RecoveryError;
+use crate::node::{RecoveryError, ShardWait};
 
 /// First and longest pause between two attempts to get the cluster's settings. The pause doubles each time.
 const RETRY_PAUSE_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
@@ -37,6 +39,18 @@ struct Answer {
     /// The cluster's name.
     cluster: String,
     members: Members,
+    shard: ClusterShard,
+}
+
+/// Which shard a cluster is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum ClusterShard {
+    /// The cluster serves no key until it is added as this shard.
+    Awaited(ShardId),
+    /// Its log says this number. A cluster without shards is shard 1.
+    Serving(ShardId),
+    /// It does not wait, and the number was not needed or not told.
+    Unknown,
 }
 
 /// The settings in the data directory of a replica.
@@ -46,6 +60,8 @@ struct Stored {
     addresses: BTreeMap<NodeId, String>,
     /// The settings that this replica was told when it joined the cluster, if the directory has them.
     joined: Option<JoinedCluster>,
+    /// The shard that the cluster then waited to become.
+    awaited_shard: Option<ShardId>,
 }
 
 /// Why a member has not given the settings.
@@ -59,28 +75,34 @@ enum AskError {
     NoMembers(Refusal),
     #[error("the cluster is changing its members now")]
     Changing,
+    #[error("the cluster waits to become a shard, and its leader does not say which: {0}")]
+    NoShard(String),
 }
 
 /// Adds the cluster's settings to those of a replica that joins the cluster ([`ServerSettings::join`]). If
 /// the data directory is new, this waits until a member of the cluster has answered. For a replica that does
 /// not join, the settings stay as they are.
 pub(super) async fn complete(
-    mut settings: ServerSettings,
+    mut extended: ExtendedSettings,
     inquiries: &Inquiries,
-) -> Result<ServerSettings, ServerError> {
-    let Some(address) = settings.join.clone() else { return Ok(settings) };
+) -> Result<ExtendedSettings, ServerError> {
+    let settings = &extended.server;
+    let Some(address) = settings.join.clone() else { return Ok(extended) };
     let (disk, data) = (settings.disk.clone(), settings.data.clone());
     if !smol::unblock(move || has_identity(&*disk, &data)).await {
         (settings.started)();
-        let answer = ask_until_answered(&settings, &address, inquiries).await;
+        let answer = ask_until_answered(&extended, &address, inquiries).await;
         inquiries.set_join_problem(None);
-        create_data_directory(&settings, answer).await?;
+        create_data_directory(&extended, answer).await?;
     }
     let (disk, data) = (settings.disk.clone(), settings.data.clone());
     let load = move || check_not_alone(&*disk, &data).and_then(|()| load_stored_settings(&*disk, &data));
     let stored = smol::unblock(load).await.map_err(RecoveryError::from)?;
-    adopt_stored_settings(&mut settings, stored);
-    Ok(settings)
+    if let Some(awaited) = stored.awaited_shard {
+        adopt_shard(&mut extended, awaited);
+    }
+    adopt_stored_settings(&mut extended.server, stored);
+    Ok(extended)
 }
 
 /// Whether the data directory was created before. If the directory cannot be read, this is `false`, and the
@@ -90,8 +112,12 @@ fn has_identity(disk: &dyn Disk, data: &Path) -> bool {
 }
 
 /// Creates the data directory from a member's answer.
-async fn create_data_directory(settings: &ServerSettings, answer: Answer) -> Result<(), ServerError> {
-    let Answer { cluster, members } = answer;
+async fn create_data_directory(extended: &ExtendedSettings, answer: Answer) -> Result<(), ServerError> {
+    let Answer { cluster, members, shard } = answer;
+    let settings = &extended.server;
+    let awaited_shard = shard_to_store(extended.shard, shard).map_err(|why| {
+        RecoveryError::from(DirectoryError::CannotJoin { path: settings.data.clone(), why })
+    })?;
     let node = settings.identity.node;
     tracing::info!(
         "node {node} joins the cluster \"{cluster}\", with the settings that node {} has sent",
@@ -110,8 +136,22 @@ async fn create_data_directory(settings: &ServerSettings, answer: Answer) -> Res
     }
     let fresh = directory::random_incarnation().map_err(ServerError::Random)?;
     let (disk, data) = (settings.disk.clone(), settings.data.clone());
-    let create = move || directory::create_joined(&*disk, &data, &cluster, node, fresh, &members);
+    let create =
+        move || directory::create_joined(&*disk, &data, &cluster, node, fresh, &members, awaited_shard);
     Ok(smol::unblock(create).await.map_err(RecoveryError::from)?)
+}
+
+/// The shard that a new replica has to remember. `given` is its setting, in which 1 is the default.
+fn shard_to_store(given: ShardId, cluster: ClusterShard) -> Result<Option<ShardId>, String> {
+    match cluster {
+        ClusterShard::Awaited(shard) | ClusterShard::Serving(shard) if given != 1 && given != shard => {
+            Err(format!(
+                "--shard is {given}, but that of the cluster is {shard}: leave out --shard, or correct --join"
+            ))
+        }
+        ClusterShard::Awaited(shard) => Ok(Some(shard)),
+        ClusterShard::Serving(_) | ClusterShard::Unknown => Ok(None),
+    }
 }
 
 /// Refuses a directory that was started as a cluster of its own, and still is one. The node would acknowledge writes
@@ -154,13 +194,37 @@ fn load_stored_settings(disk: &dyn Disk, data: &Path) -> Result<Stored, Director
     let configuration = members.and_then(|members| members.configuration_at(Index::MAX));
     let members = configuration.iter().flat_map(|configuration| configuration.members());
     let addresses = members.map(|member| (member.node, member.address.clone())).collect();
-    Ok(Stored { identity, addresses, joined })
+    // Once the shard is added, the file is of no use. So it must not keep a node from starting.
+    let awaited_shard = directory::load_awaited_shard(disk, data).unwrap_or_else(|_| {
+        tracing::warn!(
+            "the file 'shard' in {} cannot be read: unless the shard was added already, start this node with the \
+             same --shard and --stand-in as the others",
+            data.display()
+        );
+        None
+    });
+    Ok(Stored { identity, addresses, joined, awaited_shard })
+}
+
+/// Makes the replica serve no key until its cluster is a shard. A number that the operator has set takes precedence,
+/// because that of the cluster can change until it is added.
+fn adopt_shard(settings: &mut ExtendedSettings, awaited: ShardId) {
+    if settings.shard == 1 {
+        settings.shard = awaited;
+        settings.is_stand_in |= awaited == 1;
+    } else if settings.shard != awaited {
+        tracing::warn!(
+            "--shard is {} here, but was {awaited} in the cluster when this node joined it: unless it was changed \
+             on all nodes, start this one without --shard",
+            settings.shard
+        );
+    }
 }
 
 /// Replaces the settings by those in the data directory. Only the node number is kept, so that a later check
 /// can refuse a directory that belongs to another node.
 fn adopt_stored_settings(settings: &mut ServerSettings, stored: Stored) {
-    let Stored { identity, addresses, joined } = stored;
+    let Stored { identity, addresses, joined, .. } = stored;
     if joined.is_none() && (!identity.formed || identity.is_founder()) {
         tracing::warn!(
             "--join has no effect, because this node already belongs to the cluster \"{}\": to join another \
@@ -200,12 +264,13 @@ fn adopt_lease(settings: &mut ServerSettings, joined: Duration) {
 
 /// Asks for the settings at `address` until there is an answer. Logs each new reason for a failure at once,
 /// and the same reason again only rarely.
-async fn ask_until_answered(settings: &ServerSettings, address: &str, inquiries: &Inquiries) -> Answer {
+async fn ask_until_answered(settings: &ExtendedSettings, address: &str, inquiries: &Inquiries) -> Answer {
     let clock = Clock::start();
     let mut warnings = WarningLimiter::default();
     let mut pause = RETRY_PAUSE_RANGE.0;
     loop {
-        let reason = match ask_for_settings(settings, address).await {
+        let asked = ask_at(&settings.server, address, async |probe| ask_for_settings(settings, probe).await);
+        let reason = match asked.await {
             Ok(answer) => return answer,
             Err(reason) => reason,
         };
@@ -219,9 +284,13 @@ async fn ask_until_answered(settings: &ServerSettings, address: &str, inquiries:
     }
 }
 
-/// Resolves `address`, a `HOST:PORT`, and asks for the cluster's settings at each resulting IP address until
-/// one answers. The error says what is wrong at each of them.
-async fn ask_for_settings(settings: &ServerSettings, address: &str) -> Result<Answer, String> {
+/// Resolves `address`, a `HOST:PORT`, and asks at each resulting IP address until one answers. The error says what
+/// is wrong at each of them.
+async fn ask_at<T>(
+    settings: &ServerSettings,
+    address: &str,
+    ask: impl AsyncFn(Probe) -> Result<T, AskError>,
+) -> Result<T, String> {
     let (resolver, name) = (settings.resolver.clone(), address.to_owned());
     let looking_up = smol::unblock(move || resolver.resolve(&name));
     let found = within(NAME_TIMEOUT, looking_up).await;
@@ -229,7 +298,8 @@ async fn ask_for_settings(settings: &ServerSettings, address: &str) -> Result<An
     let found = found.map_err(|error| format!("the host name cannot be looked up: {error}"))?;
     let mut failures = Vec::new();
     for remote in found {
-        match ask_at(remote, settings.tls.as_ref()).await {
+        let asked = async { ask(Probe::connect(remote, settings.tls.as_ref(), HELLO_TIMEOUT).await?).await };
+        match asked.await {
             Ok(answer) => return Ok(answer),
             Err(error) => failures.push(format!("at {remote} {error}")),
         }
@@ -237,10 +307,38 @@ async fn ask_for_settings(settings: &ServerSettings, address: &str) -> Result<An
     Err(failures.join("; "))
 }
 
-async fn ask_at(remote: SocketAddr, tls: Option<&TlsSettings>) -> Result<Answer, AskError> {
-    let mut probe = Probe::connect(remote, tls, HELLO_TIMEOUT).await?;
+async fn ask_for_settings(settings: &ExtendedSettings, mut probe: Probe) -> Result<Answer, AskError> {
     let members = probe.ask(Operation::Members, members_of).await??;
-    Ok(Answer { cluster: probe.welcome.cluster, members })
+    let shard = ask_for_shard(settings, &mut probe).await?;
+    Ok(Answer { cluster: probe.welcome.cluster, members, shard })
+}
+
+/// Only a cluster that waits must tell its number. Any other may have users, and this replica has no token.
+async fn ask_for_shard(settings: &ExtendedSettings, probe: &mut Probe) -> Result<ClusterShard, AskError> {
+    // Every member answers this, even without a leader, and also for a stand-in of shard 1.
+    let read = Operation::Get { consistency: Consistency::Local, key: b"shard" };
+    let is_wait = |outcome: Outcome<'_>| matches!(outcome, Outcome::Refused(Refusal::NotReady(why)) if why == ShardWait::Add.why());
+    if probe.ask(read, is_wait).await? {
+        let shard = ask_for_number(&settings.server, probe).await.map_err(AskError::NoShard)?;
+        return Ok(ClusterShard::Awaited(shard));
+    }
+    // Without a leader, a member may not have applied the entry that has made its cluster a shard.
+    if settings.shard == 1 || probe.welcome.leader.is_none() {
+        return Ok(ClusterShard::Unknown);
+    }
+    Ok(ask_for_number(&settings.server, probe).await.map_or(ClusterShard::Unknown, ClusterShard::Serving))
+}
+
+/// Asks a member for the number of its shard, or else the leader that it names.
+async fn ask_for_number(settings: &ServerSettings, probe: &mut Probe) -> Result<ShardId, String> {
+    let report = match probe.ask_shard(shard::Request::Report).await {
+        Err(ProbeError::Refused(Refusal::NotLeader { leader: Some(leader) })) => {
+            let ask = async |mut probe: Probe| Ok(probe.ask_shard(shard::Request::Report).await?);
+            ask_at(settings, &leader.address, ask).await
+        }
+        answer => answer.map_err(|error| error.to_string()),
+    };
+    Ok(report?.shard)
 }
 
 /// The members in this answer, if a node can join them now.

@@ -356,18 +356,16 @@ async fn serve(
 ) -> Result<Option<Start>, ServerError> {
     let Start { settings: mut extended, mut listeners, mut killed, higher_origin } = start;
     let protection = extended.protection();
-    let ExtendedSettings { server: settings, unfinished_bytes_max, shard, is_stand_in, .. } =
-        extended.clone();
     let spawn = |task: BoxedLocal<()>| spawner.spawn(task);
     let starting = spawn(Box::pin(inquiries.clone().answer_starting(reactor.clone())));
     // While a replica waits to join a cluster, it must notice new certificates, too.
     let keep_current = |tls| spawn(Box::pin(tls::keep_current(tls, reactor.clone())));
-    let keeping_current = settings.tls.clone().map(keep_current);
-    let joining = joining::complete(settings, &inquiries);
+    let keeping_current = extended.server.tls.clone().map(keep_current);
+    let joining = joining::complete(extended.clone(), &inquiries);
     let Some(settings) = unless_interrupted(killed.as_mut(), stop_request.wait(), joining).await else {
         return Ok(None);
     };
-    let mut settings = settings?;
+    let ExtendedSettings { server: mut settings, unfinished_bytes_max, shard, is_stand_in, .. } = settings?;
     // If the replica is told to stop during its recovery, it soon gives the recovery up. The next start
     // repeats it.
     let stopped = async {

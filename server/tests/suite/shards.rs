@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use quorate_client::shard::Slots;
-use quorate_client::{Client, ProblemKind};
+use quorate_client::{Client, ConfigurationChange, ProblemKind};
 use quorate_protocol::request::{Consistency, Operation};
 use quorate_protocol::user::{Right, User, key_of};
 use smol::block_on;
 
 use crate::support::http::get;
-use crate::support::{Addresses, PATIENCE, PROGRAM, Raw, Server, command, request, wait_for};
+use crate::support::{Addresses, PATIENCE, PROGRAM, Raw, Server, command, node, request, wait_for};
 
 /// A cluster of one node.
 struct Node {
@@ -179,4 +179,56 @@ fn a_stand_in_for_the_first_shard_takes_no_write_before_its_repair() {
     block_on(both.with_deadline(two.client().deadline()).set("a", "1")).unwrap();
     block_on(two.client().shards().repair(&[stand_in.clients.to_string()], true)).unwrap();
     assert!(!stand_in.waits() && block_on(stand_in.client().get("a")).unwrap().value.is_some());
+}
+
+/// Starts a node of a cluster with several nodes.
+fn start_member(directory: &Path, addresses: &Addresses, id: u8, more: &[&str]) -> Server {
+    let mut command = command(PROGRAM);
+    command.args(["--id", &id.to_string(), "--data", &format!("node-{id}")]);
+    command.args(["--listen", &addresses.client(id).to_string()]).args(more).current_dir(directory);
+    Server::start(command, &directory.join(format!("node-{id}.log")))
+}
+
+#[test]
+fn a_node_that_joins_before_the_shard_is_added_waits_like_the_others_also_after_a_restart() {
+    for (flags, shard) in [(&["--shard", "2"][..], 2), (&["--stand-in"], 1)] {
+        let (directory, addresses) = (tempfile::tempdir().unwrap(), Addresses::take());
+        let start = |id, more: &[&str]| start_member(directory.path(), &addresses, id, more);
+        let join = |id: u8, member, more: &[&str]| {
+            let (peer, member) = (addresses.peer(id).to_string(), addresses.client(member).to_string());
+            start(id, &[&["--listen-peers", &peer, "--join", &member], more].concat())
+        };
+        let _first = start(1, &[flags, &["--replica", &format!("1={}", addresses.peer(1))]].concat());
+        let client = Client::connect([addresses.client(1).to_string()]).unwrap().with_deadline(PATIENCE);
+        let change = |change: ConfigurationChange| {
+            wait_for("the members change", || block_on(client.configure(change.clone())).ok());
+        };
+        let add = |id| {
+            change(ConfigurationChange::SetAddress {
+                node: node(id),
+                address: addresses.peer(id).to_string(),
+            });
+            change(ConfigurationChange::Promote { node: node(id) });
+        };
+        let _second = join(2, 1, &[]);
+        add(2);
+        // A follower leaves the number to its leader.
+        let mut wrong = join(3, 2, &["--shard", "3"]);
+        assert!(!wrong.wait_end().success());
+        assert!(wrong.log().contains(&format!("--shard is 3, but that of the cluster is {shard}")));
+        let third = join(3, 2, &[]);
+        add(3);
+        drop(third);
+        let _third = join(3, 2, &[]);
+        wait_for("node 3 leads", || {
+            _ = block_on(client.hand_over(Some(node(3))));
+            block_on(client.status(false)).ok().filter(|status| status.view().node == node(3))
+        });
+        assert!(block_on(client.health()).unwrap().problem(ProblemKind::ShardWaits).is_some());
+        assert_eq!(block_on(quorate_client::internal::own_report(&client)).unwrap().shard, shard);
+        if shard == 2 {
+            let one = Node::start(directory.path(), "one", &[]);
+            block_on(one.client().shards().add([addresses.client(3).to_string()])).unwrap();
+        }
+    }
 }

@@ -58,7 +58,7 @@ fn answer(index: Index, settled: bool, voters: u8) -> Members {
 }
 
 fn join(directory: &TempDir, id: u8, members: &Members) -> Result<(), DirectoryError> {
-    create_joined(&RealDisk, directory.path(), "test", node(id), FRESH, members)
+    create_joined(&RealDisk, directory.path(), "test", node(id), FRESH, members, None)
 }
 
 /// The settings of node 4. Their m and n differ from those of the cluster.
@@ -138,7 +138,8 @@ fn a_directory_with_an_identity_is_left_as_it_is() {
 #[test]
 fn a_creation_that_a_crash_has_interrupted_anywhere_is_done_again() {
     let (data, members) = (Path::new("/data"), answer(7, true, 3));
-    let create = |disk: &SimDisk, fresh| create_joined(disk, data, "test", node(4), fresh, &members);
+    let create =
+        |disk: &SimDisk, fresh| create_joined(disk, data, "test", node(4), fresh, &members, Some(4095));
     let disk = SimDisk::default();
     let before = disk.images();
     disk.record();
@@ -154,6 +155,11 @@ fn a_creation_that_a_crash_has_interrupted_anywhere_is_done_again() {
             let identity =
                 opened.unwrap_or_else(|error| panic!("{done} changes, {kept:?}: {error}")).identity;
             assert!([FRESH, again].contains(&identity.incarnation), "{done} changes, {kept:?}");
+            assert_eq!(
+                shard::load_awaited_shard(&disk, data).unwrap(),
+                Some(4095),
+                "{done} changes, {kept:?}"
+            );
             let known = load_configuration(&disk, data).unwrap();
             assert_eq!(known.as_ref(), Some(&members.configuration), "{done} changes, {kept:?}");
         }
@@ -174,7 +180,7 @@ fn a_directory_that_a_node_has_used_is_not_created_again_without_its_identity() 
 fn an_answer_that_does_not_fit_the_cluster_is_refused_and_the_directory_stays_new() {
     let directory = TempDir::new().unwrap();
     let refused = |cluster: &str, id: u8, members: &Members, word: &str| {
-        let result = create_joined(&RealDisk, directory.path(), cluster, node(id), FRESH, members);
+        let result = create_joined(&RealDisk, directory.path(), cluster, node(id), FRESH, members, None);
         let error = result.unwrap_err();
         assert_eq!(error.kind().exit_code(), 3, "{error}");
         assert!(error.to_string().contains(word), "{error}");
