@@ -141,6 +141,11 @@ impl Builder {
         self
     }
 
+    pub(super) fn of_cluster(mut self, cluster: quorate_protocol::ClusterId) -> Self {
+        self.settings.cluster_id = Some(cluster);
+        self
+    }
+
     /// Like [`tls`](Self::tls), with the contents of the files, for example from a store of secrets. If they are wrong,
     /// [`connect`](Self::connect) fails. For renewed certificates, make a new client.
     #[doc(alias = "pem")]

@@ -109,6 +109,11 @@ pub fn tls_of(builder: Builder, directory: &Path, owner: Owner) -> Builder {
     builder.tls_of(directory.into(), owner)
 }
 
+/// Makes the client accept only the nodes of this cluster.
+pub fn of_cluster(builder: Builder, cluster: quorate_protocol::ClusterId) -> Builder {
+    builder.of_cluster(cluster)
+}
+
 /// Whether most nodes of the cluster at the named addresses now belong to another one, as after a restore.
 pub fn is_replaced(client: &Client) -> bool {
     client.handle.shared.is_replaced()

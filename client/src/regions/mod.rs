@@ -19,6 +19,7 @@
 //! Adding or removing a region has three parts. `membership` asks all clusters, `decision` and `removal` turn their
 //! reports into a [`Plan`] without any I/O, and `membership` carries that out. The command line prints it.
 
+mod addresses;
 mod decision;
 mod membership;
 mod quorum;
@@ -40,6 +41,8 @@ use quorate_protocol::response::Refusal;
 use crate::model::error::Error;
 use crate::shards::Boxed;
 
+pub(crate) use addresses::{explained, to_list};
+pub use addresses::{if_moved, if_replaced};
 pub use decision::{Drain, Loss, Named, Plan};
 pub(crate) use decision::{merged, refuse, seat_of, state};
 pub(crate) use membership::plan_removal;
@@ -88,7 +91,7 @@ pub async fn survey(network: &dyn Network, at: ClusterIndex, within: Duration) -
     }
 }
 
-async fn step(
+pub(crate) async fn step(
     network: &dyn Network,
     at: ClusterIndex,
     step: Step,

@@ -10,6 +10,7 @@ use quorate_protocol::reason::Reason;
 use quorate_protocol::region::{Occupant, Report, Roster, Stage, State, Step, Survey};
 
 use super::ClusterIndex;
+use super::addresses::explained;
 use super::decision::{Drain, Loss, Named, Plan, merged, refuse, seat_of, state};
 use crate::model::error::{Error, ErrorKind};
 
@@ -17,8 +18,8 @@ use crate::model::error::{Error, ErrorKind};
 enum LastWrites {
     /// It sends them before it leaves.
     Drained(Drain),
-    /// They are given up: the region does not answer, has lost its data, or runs on an earlier copy. The first and
-    /// the last case need `--force`.
+    /// They are given up: the region does not answer at its addresses, has lost its data, or runs on an earlier copy.
+    /// The first and the last case need `--force`.
     Lost(Loss),
     /// There are none, as the cluster has never joined.
     NeverJoined,
@@ -87,14 +88,17 @@ impl<'a> Removal<'a> {
     fn last_writes(&self, roster: &Roster, occupant: Occupant) -> Result<LastWrites, Error> {
         // Without another region, nobody would learn of the removal.
         if self.remaining().is_empty() && roster.regions().count() > 1 {
-            return refuse("no other region can be reached: remove those that are gone for good first");
+            return refuse(
+                "no other region can be reached: remove those that are gone for good first, or replace outdated \
+                 addresses with 'quorate regions add NAME=HOST:PORT,…'",
+            );
         }
         let loss = Loss::of(occupant, &self.reports);
         let report = match &self.reports[self.leaving] {
             Ok(report) => report,
             // A region that refuses this client still runs, and would go on taking writes that reach nobody.
-            // The caller also refuses if any node of it answers, though none leads.
-            Err(error) if self.is_forced && error.kind() != ErrorKind::Refused => {
+            // The caller also refuses if any node of it answers, though none leads, or if it still sends changes.
+            Err(error) if self.is_forced && is_absent(error) => {
                 return Ok(LastWrites::Lost(loss));
             }
             Err(error) => return Err(not_removed(self.name(self.leaving), error.clone())),
@@ -152,6 +156,11 @@ impl<'a> Removal<'a> {
     }
 }
 
+/// Whether an error says that the region is not at its addresses: no cluster answers there, or only another one.
+fn is_absent(error: &Error) -> bool {
+    error.kind() != ErrorKind::Refused || error.reason() == Reason::ClusterReplaced
+}
+
 fn is_earlier_copy(survey: &Survey) -> bool {
     survey.problems.iter().any(|problem| problem.kind == ProblemKind::RegionEarlierCopy)
 }
@@ -184,12 +193,13 @@ impl Loss {
 /// The refusal to remove a region that has failed with this error.
 pub(crate) fn not_removed(name: &str, error: Error) -> Error {
     let advice = match error.reason() {
+        Reason::ClusterReplaced => return explained(name, error),
         Reason::Tls | Reason::Unauthenticated => {
             format!("give its CA and access token with --credentials; or {}", how_to_give_up(name))
         }
         _ => how_to_give_up(name),
     };
-    error.of_region(name).advised(&advice)
+    explained(name, error).advised(&advice)
 }
 
 pub(super) fn how_to_give_up(name: &str) -> String {

@@ -1,23 +1,30 @@
 //! [`Change`]: finds all clusters that a change of the regions concerns, and plans it. Only [`Change::make`] writes.
 
 use std::fmt::Display;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_lite::future::zip;
+use quorate_protocol::ClusterId;
 use quorate_protocol::handshake::HelloRefusal::{TooManyConnections, WrongRole};
-use quorate_protocol::region::{Conditions, Region, Report, Roster, Step, Survey};
+use quorate_protocol::region::{Conditions, LAG_MS_MAX, Occupant, Region, Report, Roster, Step, Survey};
 
 use super::network::Clients;
 use super::{Regions, no_region};
 use crate::api::shards::{Depth, survey};
 use crate::cluster::link::{ConnectError, ask_for_welcome};
-use crate::regions::{self, Named, Plan, merged, not_removed, refuse, room, seat_of, state};
-use crate::runtime;
+use crate::regions::{
+    self, Named, Plan, explained, if_moved, merged, not_removed, refuse, room, seat_of, state,
+};
+use crate::runtime::{self, Timer};
 use crate::shards::join_all;
 use crate::{Client, Error, ErrorKind};
 
 /// How long tombstones stay after all regions have them, unless [`Regions::keep_tombstones`] is called.
 const KEEP: Duration = Duration::from_secs(600);
+
+/// For how long a forced removal listens for the changes of a region that has not answered. A replicator sends a page
+/// at least every two seconds.
+const LISTENING: Duration = Duration::from_secs(3);
 
 /// A plan that no cluster has objected to.
 #[derive(Debug)]
@@ -29,6 +36,7 @@ pub struct Change<'a> {
 }
 
 /// A cluster that has answered.
+#[derive(Clone)]
 struct ReachedCluster {
     client: Client,
     report: Report,
@@ -42,7 +50,7 @@ impl<'a> Change<'a> {
         mut clusters: Vec<Named>,
         prefix: Option<&[u8]>,
     ) -> Result<Self, Error> {
-        let met = join_all(clusters.iter().map(|cluster| regions.meet(cluster)).collect()).await;
+        let met = join_all(clusters.iter().map(|cluster| regions.meet_named(cluster)).collect()).await;
         let mut met = met.into_iter().collect::<Result<Vec<_>, _>>()?;
         let homes = meet_all(&regions.home).await?;
         let known = regions.meet_the_rest(&homes, &mut clusters, &mut met).await?;
@@ -118,18 +126,43 @@ impl<'a> Change<'a> {
             seats.iter().map(|(_, region)| (region.name.clone(), region.addresses.clone())).collect();
         // If this region has missed its removal, its addresses may lead to its successor.
         let mut network = Clients::new(vec![client.clone()]);
-        for (name, addresses) in &clusters[1..] {
-            network.all.push(regions.client(name, addresses)?);
+        for (_, region) in &seats[1..] {
+            network.all.push(regions.client_of(region)?);
         }
+        let began = runtime::now();
         let planned = regions::plan_removal(&network, &clusters, (leaving, is_forced));
         let nodes = if is_forced { &clusters[leaving].1[..] } else { &[] };
         let knocks: Vec<_> =
             nodes.chunks(1).map(|node| regions.sign_of_life(seats[leaving].1, node)).collect();
         let (plan, signs) = zip(planned, join_all(knocks)).await;
-        match (plan?, signs.into_iter().flatten().next()) {
-            (plan, Some(sign)) if plan.is_unanswered => Err(not_removed(name, sign)),
-            (plan, _) => Ok(Self { plan, regions, network }),
+        let change = Self { plan: plan?, regions, network };
+        if change.plan.is_unanswered {
+            if let Some(sign) = signs.into_iter().flatten().next() {
+                return Err(not_removed(name, sign));
+            }
+            if change.has_sent_since(seats[leaving].0, began).await {
+                return refuse(format!(
+                    "{name} does not answer, but still sends changes: {}; to give it up, stop its nodes first",
+                    if_moved(name)
+                ));
+            }
         }
+        Ok(change)
+    }
+
+    /// Whether a region has sent a page to any remaining one since `began`. It runs then, wherever that is.
+    async fn has_sent_since(&self, region: Occupant, began: Instant) -> bool {
+        let lag = self.plan.loss.and_then(|loss| loss.within);
+        if lag.is_some_and(|lag| lag <= Duration::from_millis(LAG_MS_MAX)) {
+            Timer::after(LISTENING.saturating_sub(runtime::elapsed(began))).await;
+        }
+        let waited = runtime::elapsed(began);
+        let lag = async |at| {
+            let report = regions::report(&self.network, at, regions::PATIENCE).await.ok()?;
+            state(&report)?.peer(region)?.lag_ms(report.now).map(Duration::from_millis)
+        };
+        let lags = join_all(self.plan.steps.iter().map(|(at, _)| lag(*at)).collect()).await;
+        lags.into_iter().flatten().any(|lag| lag < waited)
     }
 
     /// Carries out the plan.
@@ -141,7 +174,7 @@ impl<'a> Change<'a> {
 impl Regions {
     /// What a node sends back, if anything. The error of a whole region may be that of another node, which is down.
     async fn sign_of_life(&self, region: &Region, node: &[String]) -> Option<Error> {
-        let client = self.client(&region.name, node).ok()?;
+        let client = self.client(&region.name, node, None).ok()?;
         let runs = |but: &dyn Display| Error::bad_request(format!("its node at {} runs, but {but}", node[0]));
         match ask_for_welcome(&node[0].as_str().into(), &client.handle.shared.settings, client.deadline).await
         {
@@ -153,11 +186,20 @@ impl Regions {
         }
     }
 
-    async fn meet(&self, (name, addresses): &Named) -> Result<ReachedCluster, Error> {
-        let met = meet_all(&self.client(name, addresses)?).await.map_err(|error| error.of_region(name))?;
+    async fn meet_named(&self, (name, addresses): &Named) -> Result<ReachedCluster, Error> {
+        let met =
+            meet_all(&self.client(name, addresses, None)?).await.map_err(|error| error.of_region(name))?;
         match <[ReachedCluster; 1]>::try_from(met) {
             Ok([only]) => Ok(only),
             Err(_) => refuse(format!("the addresses of {name} lead to different clusters")),
+        }
+    }
+
+    /// Meets a region of the roster. One of `homes` needs no listed address, so that outdated ones can be replaced.
+    async fn meet_listed(&self, region: &Region, homes: &[ReachedCluster]) -> Result<ReachedCluster, Error> {
+        match homes.iter().find(|home| home.report.cluster == ClusterId(region.cluster)) {
+            Some(home) => Ok(home.clone()),
+            None => meet(self.client_of(region)?).await.map_err(|error| explained(&region.name, error)),
         }
     }
 
@@ -184,7 +226,7 @@ impl Regions {
                 return Ok(Some(roster));
             };
             let named = (region.name.clone(), region.addresses.clone());
-            let answer = self.meet(&named).await;
+            let answer = self.meet_listed(region, homes).await;
             rest.push((seat, named, answer));
         }
     }
@@ -218,12 +260,13 @@ pub async fn clusters_at(client: &Client) -> Result<Vec<Client>, Error> {
     Ok(seen.iter().map(|cluster| client.beside(cluster.addresses(), Some(cluster.report.cluster))).collect())
 }
 
+async fn meet(client: Client) -> Result<ReachedCluster, Error> {
+    let Survey { report, conditions, .. } =
+        regions::survey(&Clients::new(vec![client.clone()]), 0, client.deadline).await?;
+    Ok(ReachedCluster { client, report, conditions })
+}
+
 async fn meet_all(client: &Client) -> Result<Vec<ReachedCluster>, Error> {
-    let meet = |client: Client| async move {
-        let Survey { report, conditions, .. } =
-            regions::survey(&Clients::new(vec![client.clone()]), 0, client.deadline).await?;
-        Ok(ReachedCluster { client, report, conditions })
-    };
     let calls: Vec<_> = clusters_at(client).await?.into_iter().map(meet).collect();
     join_all(calls).await.into_iter().collect()
 }

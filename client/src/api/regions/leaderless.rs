@@ -41,9 +41,10 @@ impl Leaderless {
     pub fn new(members: Vec<Client>, w: usize, r: usize, mode: Mode) -> Result<Self, Error> {
         let quorum = Arc::new(Quorum::new(members.len(), (w, r), mode, runtime::random())?);
         // A member that has lost its disk comes back as another cluster. Its answers say whether they count.
-        let own = members
-            .iter()
-            .map(|member| member.changed(|settings| Settings { is_replaceable: true, ..settings }));
+        // But a client that was made from the roster insists on the listed cluster.
+        let own = members.iter().map(|member| {
+            member.changed(|settings| Settings { is_replaceable: settings.cluster_id.is_none(), ..settings })
+        });
         let (own, deadline) = (Clients::new(own.collect()), members[0].deadline);
         Ok(Self { members: own, _given: members.into(), quorum, deadline })
     }

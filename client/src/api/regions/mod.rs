@@ -9,22 +9,23 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_lite::future::{or, pending};
-use quorate_protocol::parse;
 use quorate_protocol::region::{
-    CONFLICTS, Conditions, Conflict, Occupant, Position, Region, Report, Roster, Survey,
+    CONFLICTS, Conditions, Conflict, Occupant, Position, Region, Report, Roster, Step, Survey,
 };
+use quorate_protocol::{ClusterId, parse};
 
-use super::address::all_checked;
-use crate::regions::{self, Named, Until, state};
+use super::address::{all_checked, checked};
+use crate::model::settings::Settings;
+use crate::regions::{self, Named, Until, explained, state, to_list};
 use crate::runtime::{self, Timer};
 use crate::shards::join_all;
-use crate::{Client, Error, prefix};
+use crate::{Client, Error, Reason, internal, prefix};
 use network::Clients;
 
 pub use change::{Change, clusters_at};
 pub use leaderless::Leaderless;
 
-/// How often a replicator looks for new regions, and how soon it tries again after a failure.
+/// How often a replicator looks for new regions and members, and how soon it tries again after a failure.
 const REPLICATOR_PAUSE: Duration = Duration::from_millis(500);
 
 impl Client {
@@ -80,7 +81,9 @@ pub struct RegionReport {
     pub occupant: Occupant,
     /// The region's name and addresses.
     pub region: Region,
-    /// The region's report, or why there is none.
+    /// Whether this is the region that the client itself is connected to.
+    pub is_own: bool,
+    /// The region's report, or why there is none. If only another cluster answers at its addresses, this is its report.
     pub report: Result<Report, Error>,
     /// The region's report together with its settings and problems.
     pub survey: Option<Survey>,
@@ -90,7 +93,7 @@ pub struct RegionReport {
 
 impl Regions {
     /// Lets a function create the client of a region from its name and addresses, for example with another token.
-    /// If it returns none, the region is reached with the settings of this client.
+    /// Only that client's settings are used. If it returns none, the region is reached with those of this client.
     pub fn connect_with(
         self,
         connect: impl Fn(&str, &[String]) -> Result<Option<Client>, Error> + Send + Sync + 'static,
@@ -128,27 +131,42 @@ impl Regions {
     }
 
     async fn ask_all(&self) -> Result<Vec<RegionReport>, Error> {
-        let Some(roster) = self.roster().await? else { return Ok(Vec::new()) };
+        let own = self.own().await?;
+        let Some(own) = state(&own) else { return Ok(Vec::new()) };
         let ask = async |(occupant, region): (Occupant, &Region)| {
-            let (mut report, mut asked_at) = (Err(Error::Deadline), runtime::wall_clock());
-            let network =
-                self.client(&region.name, &region.addresses).map(|client| Clients::new(vec![client]));
-            // The first answer also waits for the connection, which would distort the time.
-            for _ in 0..2 {
-                let began = runtime::wall_clock();
-                report = async {
-                    regions::survey(network.as_ref().map_err(Error::clone)?, 0, self.home.deadline).await
-                }
-                .await;
-                asked_at = began + runtime::wall_clock_elapsed(began) / 2;
-                if report.is_err() {
-                    break;
-                }
-            }
+            let (report, asked_at) = match self.client_of(region) {
+                Ok(client) => self.timed_survey_or_foreign(client).await,
+                Err(error) => (Err(error), runtime::wall_clock()),
+            };
             let (survey, report) = (report.clone().ok(), report.map(|survey| survey.report));
-            RegionReport { occupant, region: region.clone(), report, survey, asked_at }
+            let is_own = occupant == own.own;
+            RegionReport { occupant, region: region.clone(), is_own, report, survey, asked_at }
         };
-        Ok(join_all(roster.regions().map(ask).collect()).await)
+        Ok(join_all(own.roster.regions().map(ask).collect()).await)
+    }
+
+    /// Asks a region. Only if none of its nodes answers, asks the cluster that has taken their addresses, if any.
+    async fn timed_survey_or_foreign(&self, client: Client) -> (Result<Survey, Error>, SystemTime) {
+        let asked = self.timed_survey(client.clone()).await;
+        let foreign = client.handle.shared.foreign_servers();
+        match client.known_nodes().1.is_empty() && asked.0.is_err() && !foreign.is_empty() {
+            true => self.timed_survey(client.beside(foreign, None)).await,
+            false => asked,
+        }
+    }
+
+    async fn timed_survey(&self, client: Client) -> (Result<Survey, Error>, SystemTime) {
+        let network = Clients::new(vec![client]);
+        let ask = async || {
+            let began = runtime::wall_clock();
+            let survey = regions::survey(&network, 0, self.home.deadline).await;
+            (survey, began + runtime::wall_clock_elapsed(began) / 2)
+        };
+        match ask().await {
+            // The first answer also waits for the connection, which would distort the time.
+            (Ok(_), _) => ask().await,
+            failed => failed,
+        }
     }
 
     /// The latest conflicts that this region has found, the oldest first.
@@ -173,18 +191,52 @@ impl Regions {
     }
 
     /// Takes a region out, after the others have got its last writes. It keeps its keys, as an ordinary cluster.
-    /// With `force`, a region that does not answer, or whose data is an earlier copy, is removed, too. Its last
-    /// writes may then be lost.
+    /// With `force`, a region that neither answers nor sends changes, or whose data is an earlier copy, is removed, too.
+    /// Its last writes may then be lost.
     pub async fn remove(&self, name: &str, force: bool) -> Result<(), Error> {
         self.operation(async { Change::to_remove(self, name, force).await?.make().await }).await
     }
 
     /// Sends the changes of this region to all others, also to those that are added later. It tries again after
-    /// each failure, and ends only if this cluster is no region, or refuses this client.
+    /// each failure, and ends only if this cluster is no region, or refuses this client. It also tells the others
+    /// the addresses of this region's members.
     ///
     /// Each region needs one, near its own nodes. A second one does no harm.
     #[doc(alias = "replicator")]
     pub async fn exchange(&self) -> Result<Infallible, Error> {
+        or(self.send_to_all(), self.follow_members()).await
+    }
+
+    /// Keeps the addresses of this region's members in its roster. Never ends: the links report what is wrong.
+    async fn follow_members(&self) -> Result<Infallible, Error> {
+        let mut former = Vec::new();
+        loop {
+            if let Ok(present) = self.list_members(&former).await {
+                former = present;
+            }
+            Timer::after(REPLICATOR_PAUSE).await;
+        }
+    }
+
+    /// Updates this region's addresses in its roster, if they have changed. Returns those of the members.
+    async fn list_members(&self, former: &[String]) -> Result<Vec<String>, Error> {
+        // Only a leader answers this, so the next question goes to a node that knows the present members.
+        let report = self.own().await?;
+        let mut present = internal::own_report(&self.home).await?.addresses;
+        // One malformed address would make the whole list unusable.
+        present.retain(|address| checked(address).is_ok());
+        let mut roster = state(&report).ok_or_else(no_region)?.roster.clone();
+        let region = roster.find(report.cluster).ok_or_else(no_region)?.1.clone();
+        let addresses = to_list(&region.addresses, former, &present);
+        if addresses != region.addresses {
+            roster.add(report.cluster, &region.name, &addresses);
+            let network = Clients::new(vec![self.home.clone()]);
+            regions::step(&network, 0, Step::Learn(roster), self.home.deadline).await?;
+        }
+        Ok(present)
+    }
+
+    async fn send_to_all(&self) -> Result<Infallible, Error> {
         let mut known = None;
         loop {
             let changed = self.next_roster(known.as_ref());
@@ -227,11 +279,15 @@ impl Regions {
         loop {
             let merged = |position| self.tell(from, &to.name, Ok(position));
             let sent = async {
-                let network = Clients::new(vec![self.home.clone(), self.client(&to.name, &to.addresses)?]);
+                let network = Clients::new(vec![self.home.clone(), self.client_of(to)?]);
                 regions::replicate(&network, (0, 1), Until::Dropped, &merged).await
             };
-            if let Err(error) = sent.await {
-                self.tell(from, &to.name, Err(&error));
+            match sent.await {
+                Err(error) if error.reason() == Reason::ClusterReplaced => {
+                    self.tell(from, &to.name, Err(&explained(&to.name, error)));
+                }
+                Err(error) => self.tell(from, &to.name, Err(&error)),
+                Ok(()) => {}
             }
             Timer::after(REPLICATOR_PAUSE).await;
         }
@@ -249,10 +305,23 @@ impl Regions {
         regions::report(&Clients::new(vec![self.home.clone()]), 0, self.home.deadline).await
     }
 
-    fn client(&self, name: &str, addresses: &[String]) -> Result<Client, Error> {
-        let checked = all_checked(addresses)?;
-        let client = (self.connect)(name, addresses).map_err(|error| error.of_region(name))?;
-        Ok(client.unwrap_or_else(|| self.home.beside(checked, None)))
+    /// Returns a client that accepts only the listed cluster, as another one may have taken some of its addresses.
+    fn client_of(&self, region: &Region) -> Result<Client, Error> {
+        self.client(&region.name, &region.addresses, Some(ClusterId(region.cluster)))
+    }
+
+    fn client(
+        &self,
+        name: &str,
+        addresses: &[String],
+        cluster_id: Option<ClusterId>,
+    ) -> Result<Client, Error> {
+        let servers = all_checked(addresses)?;
+        let Some(given) = (self.connect)(name, addresses).map_err(|error| error.of_region(name))? else {
+            return Ok(self.home.beside(servers, cluster_id));
+        };
+        let settings = Settings { cluster_id, ..Settings::clone(&given.handle.shared.settings) };
+        Ok(self.home.changed(|_| settings).with_deadline(given.deadline))
     }
 }
 

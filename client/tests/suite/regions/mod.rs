@@ -1,5 +1,6 @@
 //! Clusters that share keys, and the leaderless client.
 
+mod addresses;
 mod command_line;
 mod leaderless;
 mod library;

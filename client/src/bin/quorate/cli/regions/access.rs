@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
-use quorate_client::{Client, Error, internal};
+use quorate_client::{Builder, Client, Error, internal};
+use quorate_protocol::ClusterId;
+use quorate_protocol::region::Region;
 use quorate_tls::AUTHORITY;
 
 use super::super::arguments::Arguments;
@@ -56,19 +58,33 @@ impl Access {
 
     /// Returns a client of a region. Its files are read now, so a replicator takes new ones when it tries again.
     pub(super) fn region(&self, name: &str, addresses: &[String]) -> Result<Client, Error> {
+        self.client(self.directory_of(name)?.as_ref(), addresses)
+    }
+
+    /// Like [`region`](Self::region), for one of the roster. The client accepts only the listed cluster.
+    pub(super) fn listed(&self, region: &Region) -> Result<Client, Error> {
+        let builder = self.builder(self.directory_of(&region.name)?.as_ref(), &region.addresses)?;
+        internal::of_cluster(builder, ClusterId(region.cluster)).connect()
+    }
+
+    fn directory_of(&self, name: &str) -> Result<Option<PathBuf>, Error> {
         let all = self.directories().map_err(|failure| internal::bad_request(&failure.message))?;
-        self.client(all.iter().find(|directory| directory.file_name() == Some(name.as_ref())), addresses)
+        Ok(all.into_iter().find(|directory| directory.file_name() == Some(name.as_ref())))
     }
 
     /// Returns a client that uses the token and certificates in a region's directory, if there are any.
     pub(super) fn client(&self, directory: Option<&PathBuf>, addresses: &[String]) -> Result<Client, Error> {
+        self.builder(directory, addresses)?.connect()
+    }
+
+    fn builder(&self, directory: Option<&PathBuf>, addresses: &[String]) -> Result<Builder, Error> {
         let token =
             directory.and_then(|directory| file(directory, TOKEN)).map(|file| token::read(&file)).transpose();
         let token = token.map_err(|failure| internal::bad_request(&failure.message))?.or(self.token.clone());
         let tls = directory.filter(|directory| file(directory, AUTHORITY).is_some()).or(self.tls.as_ref());
         let builder = Client::builder().servers(addresses).deadline(self.timeout).exactly_once(false);
         let builder = tls.into_iter().fold(builder, |builder, directory| builder.tls(directory));
-        token.into_iter().fold(builder, |builder, token| builder.token(token)).connect()
+        Ok(token.into_iter().fold(builder, |builder, token| builder.token(token)))
     }
 }
 

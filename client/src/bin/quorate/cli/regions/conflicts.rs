@@ -34,9 +34,9 @@ pub(super) async fn run(
         return Err(Failure::new(Exit::WrongUse, RAW_OR_JSON));
     }
     let roster = regions.roster().await?.ok_or_else(no_region)?;
-    let ask = async |access: &Access, Region { name, addresses, .. }: &Region| {
-        let asked = async { access.region(name, addresses)?.regions().conflicts().await };
-        asked.await.map_err(|error| internal::of_region(error, name))
+    let ask = async |access: &Access, region: &Region| {
+        let asked = async { access.listed(region)?.regions().conflicts().await };
+        asked.await.map_err(|error| internal::of_region(error, &region.name))
     };
     let answers = match all {
         Some(access) => join_all(roster.regions().map(|(_, region)| ask(access, region)).collect()).await,

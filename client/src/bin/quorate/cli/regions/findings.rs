@@ -42,8 +42,10 @@ pub(super) enum State<'a> {
     /// It is no region, but some region still lists it.
     Removed,
     EarlierCopy,
-    /// Its addresses lead to another cluster.
+    /// Its addresses lead to another cluster, and nothing shows that it still runs.
     Replaced,
+    /// Its addresses lead to another cluster, but it runs.
+    Moved,
     Refuses(&'a quorate_client::Error),
     NotReached(&'a quorate_client::Error),
 }
@@ -186,7 +188,7 @@ fn state<'a>(listed: &'a RegionReport, all: &[RegionReport], roster: &Roster) ->
         Err(error) => return State::NotReached(error),
     };
     if report.cluster.0 != listed.region.cluster {
-        return State::Replaced;
+        return if is_running(listed, all, roster) { State::Moved } else { State::Replaced };
     }
     // A cluster that shares keys with other regions by now has left these.
     let stage = report
@@ -205,6 +207,16 @@ fn state<'a>(listed: &'a RegionReport, all: &[RegionReport], roster: &Roster) ->
         None | Some(Stage::Left) => State::Removed,
         Some(_) => State::Leaving,
     }
+}
+
+/// Whether a region has given the roster, or its changes arrive at another.
+fn is_running(listed: &RegionReport, all: &[RegionReport], roster: &Roster) -> bool {
+    let lag_ms = |other: &RegionReport| {
+        let report = other.report.as_ref().ok()?;
+        let state = report.state.as_ref().filter(|state| state.roster.id == roster.id)?;
+        state.peer(listed.occupant)?.lag_ms(report.now)
+    };
+    listed.is_own || all.iter().filter_map(lag_ms).any(|ms| ms <= LAG_MS_MAX)
 }
 
 /// Whether any region knows that this one was removed. The turn of a seat rises whenever it is taken or left.

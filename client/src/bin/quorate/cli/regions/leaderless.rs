@@ -101,7 +101,7 @@ pub(in crate::cli) async fn run(
 /// Returns a client of each member, once `needed` members know no newer roster. The given `roster` may be stale.
 async fn members(access: &Access, mut roster: Roster, needed: usize) -> Result<Vec<Client>, Error> {
     loop {
-        let members = roster.regions().map(|(_, region)| access.region(&region.name, &region.addresses));
+        let members = roster.regions().map(|(_, region)| access.listed(region));
         let members = members.collect::<Result<Vec<_>, _>>()?;
         let (answered, answers) = smol::channel::bounded(REGIONS_MAX);
         let ask = async |member: &Client| {

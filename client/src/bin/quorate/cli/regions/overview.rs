@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use quorate_client::Regions;
+use quorate_client::regions::{if_moved, if_replaced};
 use quorate_command_line::database::keys_with;
 use quorate_command_line::escapes::escaped;
 use quorate_protocol::health::ProblemKind;
@@ -106,7 +107,7 @@ fn state_name(state: State<'_>) -> &'static str {
         State::EarlierCopy => "earlier copy",
         State::Replaced => "replaced",
         State::Refuses(_) => "refuses",
-        State::NotReached(_) => "not reached",
+        State::Moved | State::NotReached(_) => "not reached",
     }
 }
 
@@ -141,7 +142,6 @@ fn problem_text(problem: &Problem<'_>) -> String {
 /// Describes a state, with the command that ends it.
 fn state_text(Region { name, addresses, .. }: &Region, state: State<'_>) -> String {
     let servers = addresses.join(",");
-    let remove = format!("run `quorate regions remove {name}`");
     let remove_there = format!("run `quorate --servers {servers} regions remove {name}`");
     match state {
         State::Serving | State::EarlierCopy => format!("{name}: {}", state_name(state)),
@@ -154,10 +154,11 @@ fn state_text(Region { name, addresses, .. }: &Region, state: State<'_>) -> Stri
                 "{name} has missed its removal, and takes writes that reach no other region: {remove_there}"
             )
         }
-        State::Removed => format!("{name} has left: {remove}"),
-        State::Replaced => format!("another cluster is in the place of {name}: {remove}"),
+        State::Removed => format!("{name} has left: run `quorate regions remove {name}`"),
+        State::Replaced => if_replaced(name),
+        State::Moved => format!("{name} at {servers}: only another cluster answers; {}", if_moved(name)),
         State::Refuses(error) => format!("{name} refuses: {error}; see --credentials"),
-        State::NotReached(error) => format!("{name} at {servers}: {error}"),
+        State::NotReached(error) => format!("{name} at {servers}: {error}; {}", if_moved(name)),
     }
 }
 

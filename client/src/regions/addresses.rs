@@ -1,0 +1,94 @@
+//! Decides which addresses the roster lists for a region. All of it is pure.
+//!
+//! Only a region itself knows where its members are. So its replicator writes their addresses into its roster, and each
+//! page carries that to the other regions, also to one that was away.
+//!
+//! An address that was never seen to be a member's stays, since it may be that of a load balancer or a gateway, and the
+//! only one that works from other sites. If it is merely outdated, it does no harm: links insist on the cluster's id.
+
+use quorate_protocol::limits::REPLICAS_MAX;
+use quorate_protocol::reason::Reason;
+
+use crate::model::error::Error;
+
+/// The addresses to list for a region whose members advertise `present`, and have advertised `former` before.
+pub(crate) fn to_list(listed: &[String], former: &[String], present: &[String]) -> Vec<String> {
+    let has_left = |address: &String| former.contains(address) && !present.contains(address);
+    // Nodes need not advertise anything, and a region needs an address.
+    if present.is_empty() {
+        return listed.into();
+    }
+    let mut addresses: Vec<_> = listed.iter().filter(|address| !has_left(address)).cloned().collect();
+    for address in present {
+        if !addresses.contains(address) {
+            addresses.push(address.clone());
+        }
+    }
+    // The operator's addresses come first, so they are the last to give way.
+    while addresses.len() > REPLICAS_MAX.into()
+        && let Some(other) = addresses.iter().rposition(|address| !present.contains(address))
+    {
+        addresses.remove(other);
+    }
+    addresses
+}
+
+/// What to do if a region does not answer at its listed addresses, although it runs.
+pub fn if_moved(name: &str) -> String {
+    format!(
+        "if the listed addresses of {name} are outdated, `quorate regions add {name}=HOST:PORT,…` replaces them"
+    )
+}
+
+/// What to do if only another cluster answers there. A region that has moved looks the same as a restored one.
+pub fn if_replaced(name: &str) -> String {
+    format!(
+        "another cluster is in the place of {name}; {}; only if it was restored or is lost: run `quorate regions \
+         remove {name} --force`",
+        if_moved(name)
+    )
+}
+
+/// The error of a call to a region's listed addresses, with what to do if it has not answered there.
+pub(crate) fn explained(name: &str, error: Error) -> Error {
+    match error.reason() {
+        Reason::ClusterReplaced => Error::bad_request(if_replaced(name)),
+        Reason::Unavailable => error.of_region(name).advised(&if_moved(name)),
+        _ => error.of_region(name),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each letter is an address.
+    fn listed(listed: &str, former: &str, present: &str) -> String {
+        let addresses = |letters: &str| Vec::from_iter(letters.chars().map(String::from));
+        to_list(&addresses(listed), &addresses(former), &addresses(present)).concat()
+    }
+
+    #[test]
+    fn the_list_follows_the_members() {
+        assert_eq!(listed("ab", "abc", "abc"), "abc");
+        assert_eq!(listed("abc", "abc", "bcd"), "bcd");
+        assert_eq!(listed("a", "a", "b"), "b");
+    }
+
+    #[test]
+    fn a_list_that_has_all_members_stays_as_it_is() {
+        assert_eq!(listed("cxba", "", "abc"), "cxba");
+    }
+
+    #[test]
+    fn an_address_that_no_member_has_had_stays_first() {
+        assert_eq!(listed("x", "", "ab"), "xab");
+        assert_eq!(listed("xab", "ab", "bc"), "xbc");
+    }
+
+    #[test]
+    fn the_list_is_never_empty_or_too_long() {
+        assert_eq!(listed("a", "a", ""), "a");
+        assert_eq!(listed("xyz", "", "abcdefghijklmn"), "xabcdefghijklmn");
+    }
+}
