@@ -69,7 +69,7 @@ pub use effects::Effects as Outside;
 pub use effects::{ClientId, Effects};
 pub use events::{Event, NodeError};
 pub(crate) use health::ShardWait;
-pub(crate) use members::{LinkFault, LinkState};
+pub(crate) use members::{CALLERS_FOLLOWED_AFTER, LinkFault, LinkState};
 pub use metrics::Calls;
 pub(crate) use metrics::{CallGroup, CallMetrics};
 pub(crate) use moves::ShardMetrics;

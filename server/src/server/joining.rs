@@ -12,23 +12,27 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::rc::Rc;
 use std::time::Duration;
 
+use futures_lite::future;
 use quorate_protocol::request::{Consistency, Operation};
 use quorate_protocol::response::{Outcome, Refusal};
 use quorate_protocol::shard::{self, ShardId};
 use quorate_protocol::{Index, Members, NodeId};
 use smol::Timer;
 
+use super::callers::Callers;
 use super::probe::{Probe, ProbeError, within};
-use super::{ExtendedSettings, ServerError, ServerSettings};
+use super::{ExtendedSettings, Listeners, ServerError, ServerSettings};
 use crate::clock::Clock;
 use crate::directory::{self, DirectoryError, DirectorySettings, IDENTITY, Identity, JoinedCluster};
 use crate::disk::Disk;
 use crate::event_loop::dial::{NAME_TIMEOUT, WarningLimiter};
 use crate::http::Inquiries;
 use crate::net::HELLO_TIMEOUT;
-use crate::node::{RecoveryError, ShardWait};
+use crate::net::reactor::Reactor;
+use crate::node::{CALLERS_FOLLOWED_AFTER, RecoveryError, ShardWait};
 
 /// First and longest pause between two attempts to get the cluster's settings. The pause doubles each time.
 const RETRY_PAUSE_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
@@ -84,6 +88,8 @@ enum AskError {
 /// not join, the settings stay as they are.
 pub(super) async fn complete(
     mut extended: ExtendedSettings,
+    listeners: &Listeners,
+    reactor: &Rc<Reactor>,
     inquiries: &Inquiries,
 ) -> Result<ExtendedSettings, ServerError> {
     let settings = &extended.server;
@@ -91,7 +97,15 @@ pub(super) async fn complete(
     let (disk, data) = (settings.disk.clone(), settings.data.clone());
     if !smol::unblock(move || has_identity(&*disk, &data)).await {
         (settings.started)();
-        let answer = ask_until_answered(&extended, &address, inquiries).await;
+        let callers = Callers {
+            node: settings.identity.node,
+            listeners: listeners.duplicate()?.into_sockets().1,
+            reactor: reactor.clone(),
+            tls: settings.tls.clone(),
+        };
+        // These futures are large, and unboxed, every node would copy them on its stack.
+        let asked = Box::pin(ask_until_answered(&extended, &address, inquiries));
+        let answer = future::or(asked, Box::pin(ask_callers(&extended, callers))).await;
         inquiries.set_join_problem(None);
         create_data_directory(&extended, answer).await?;
     }
@@ -281,6 +295,21 @@ async fn ask_until_answered(settings: &ExtendedSettings, address: &str, inquirie
         inquiries.set_join_problem(Some(problem));
         Timer::after(pause).await;
         pause = (pause * 2).min(RETRY_PAUSE_RANGE.1);
+    }
+}
+
+/// Asks the members that call this replica for the settings, once the address in `--join` has had its time.
+async fn ask_callers(settings: &ExtendedSettings, callers: Callers) -> Answer {
+    Timer::after(CALLERS_FOLLOWED_AFTER).await;
+    loop {
+        let address = callers.next().await;
+        let asked = ask_at(&settings.server, &address, async |probe| ask_for_settings(settings, probe).await);
+        if let Ok(answer) = asked.await {
+            tracing::warn!(
+                "--join has led to no member, so this node has asked {address}, which has called it"
+            );
+            return answer;
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! A whole replica: starts a node from its settings, runs it, and stops it.
 //!
+//! - `callers`: finds a member for a new replica whose `--join` address no longer works.
 //! - `extended_settings`: the home of new settings.
 //! - `joining`: a new replica takes its settings from the cluster that it joins.
 //! - `members`: who the members are when a replica starts.
@@ -8,6 +9,7 @@
 //! - `probe`: a small client, for the questions that the server has to other nodes.
 //! - `shards`: makes clusters on this machine the shards of one.
 
+mod callers;
 mod extended_settings;
 mod joining;
 mod listeners;
@@ -361,7 +363,7 @@ async fn serve(
     // While a replica waits to join a cluster, it must notice new certificates, too.
     let keep_current = |tls| spawn(Box::pin(tls::keep_current(tls, reactor.clone())));
     let keeping_current = extended.server.tls.clone().map(keep_current);
-    let joining = joining::complete(extended.clone(), &inquiries);
+    let joining = joining::complete(extended.clone(), &listeners, &reactor, &inquiries);
     let Some(settings) = unless_interrupted(killed.as_mut(), stop_request.wait(), joining).await else {
         return Ok(None);
     };

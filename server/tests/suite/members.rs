@@ -311,6 +311,17 @@ fn a_disk_of_a_restored_cluster_is_replaced_with_the_old_settings_and_with_join(
 }
 
 #[test]
+#[ignore = "slow: waits for the address in --join"]
+fn an_empty_node_whose_join_address_is_dead_joins_through_a_member_that_calls_it() {
+    let (mut cluster, client) = three_processes("2");
+    destroy(&mut cluster, 3);
+    // Nothing but the node itself has this address, and it answers no client before it has joined.
+    *cluster.server(3) = join_process(&cluster, 3, 3);
+    cluster.server(3).wait_logged("which has called it");
+    replace(&cluster, &client, 3);
+}
+
+#[test]
 fn a_node_that_joins_does_not_ask_for_the_address_of_a_removed_founder() {
     let (cluster, client) = three_processes("2");
     remove_third(&client);

@@ -34,6 +34,7 @@ pub(super) use split_brain::{SplitBrain, Stage};
 
 #[cfg(test)]
 pub(crate) use divergence::Divergence;
+pub(crate) use introductions::CALLERS_FOLLOWED_AFTER;
 pub(crate) use links::{LinkFault, LinkState};
 
 /// What this node knows about the members, itself included.
