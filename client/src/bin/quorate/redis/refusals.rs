@@ -7,7 +7,7 @@ use std::collections::HashSet;
 
 use smol::channel::Sender;
 
-use super::errors::{Cause, Refusal};
+use super::errors::{Cause, FROM_ELSEWHERE, Refusal};
 use super::resp::Reply;
 
 /// The longest command name that is logged. A longer word is no command, and may be a secret.
@@ -62,7 +62,7 @@ const REASONS: [Reason; 15] = [
     Reason {
         cause: Cause::Login,
         label: "login",
-        remedy: "the password is the access token of a user, and clients on other machines need TLS or --trust-network",
+        remedy: "the password must be a valid access token, so check with 'quorate users' that its user exists, and that it was not revoked",
     },
     Reason {
         cause: Cause::Permission,
@@ -99,8 +99,8 @@ const REASONS: [Reason; 15] = [
 #[derive(Default)]
 pub(super) struct Refusals {
     counts: [Cell<u64>; REASONS.len()],
-    /// The commands that were logged, for each reason.
-    logged: [RefCell<HashSet<String>>; REASONS.len()],
+    /// The commands and remedies that were logged, for each reason.
+    logged: [RefCell<HashSet<(String, &'static str)>>; REASONS.len()],
     log: Option<Sender<String>>,
 }
 
@@ -122,7 +122,9 @@ impl Refusals {
                 let at = reason_index(refusal.cause);
                 self.counts[at].update(|count| count + 1);
                 // `log_in_script` has already logged the command that the script called.
-                if !refusal.is_from_script {
+                if text.ends_with(FROM_ELSEWHERE) {
+                    self.log_with(at, command, FROM_ELSEWHERE);
+                } else if !refusal.is_from_script {
                     self.log(at, format!("{command} {}", as_name(refusal.unknown_name)).trim());
                 }
             }
@@ -146,14 +148,25 @@ impl Refusals {
         self.log(at, "");
     }
 
-    /// Logs a refusal if it is the first of this command for its reason. The name may be empty.
     fn log(&self, at: usize, command: &str) {
-        let (Reason { label, remedy, .. }, mut logged) = (&REASONS[at], self.logged[at].borrow_mut());
-        let what = if command.is_empty() { "a request".into() } else { command.to_uppercase() };
-        if let Some(log) = self.log.as_ref().filter(|_| logged.len() < NAMES_MAX && !logged.contains(&what))
-            && log.try_send(format!("{what} was refused ({label}, logged only once): {remedy}")).is_ok()
+        self.log_with(at, command, REASONS[at].remedy);
+    }
+
+    /// Logs a refusal if it is the first of this command with this remedy. The name may be empty.
+    fn log_with(&self, at: usize, command: &str, remedy: &'static str) {
+        let mut logged = self.logged[at].borrow_mut();
+        let key = (if command.is_empty() { "a request".into() } else { command.to_uppercase() }, remedy);
+        if let Some(log) = &self.log
+            && logged.len() < NAMES_MAX
+            && !logged.contains(&key)
+            && log
+                .try_send(format!(
+                    "{} was refused ({}, logged only once): {remedy}",
+                    key.0, REASONS[at].label
+                ))
+                .is_ok()
         {
-            logged.insert(what);
+            logged.insert(key);
         }
     }
 
@@ -170,4 +183,23 @@ fn reason_index(cause: Cause) -> usize {
 fn as_name(word: &str) -> &str {
     let is_plain = word.bytes().all(|byte| byte.is_ascii_alphabetic() || b"._-".contains(&byte));
     if is_plain && word.len() <= NAME_BYTES_MAX { word } else { "" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::errors::WRONG_PASSWORD;
+
+    #[test]
+    fn only_a_client_on_another_machine_gets_the_advice_to_use_tls() {
+        let (log, lines) = smol::channel::unbounded();
+        let refusals = Refusals::new(log);
+        for (reply, advises_tls) in
+            [(WRONG_PASSWORD, false), (Reply::error(format!("ERR {FROM_ELSEWHERE}")), true)]
+        {
+            refusals.note("auth", &reply);
+            let line = lines.try_recv().unwrap();
+            assert_eq!([line.contains("TLS"), line.contains("--trust-network")], [advises_tls; 2], "{line}");
+        }
+    }
 }
