@@ -11,7 +11,7 @@ use crate::api::address;
 use crate::api::client::Core;
 use crate::cluster::shared::Shared;
 use crate::model::credentials::{AccessToken, Certificates, TlsFiles, TlsSource};
-use crate::model::settings::{Settings, WhenFull};
+use crate::model::settings::{Settings, UsersDemand, WhenFull};
 use crate::runtime;
 use crate::{Client, Consistency, Driver, Error, ReadFrom, SessionToken};
 
@@ -134,6 +134,12 @@ impl Builder {
     /// change. If this crate was built without its feature `tls`, all calls end as [`Error::Unreachable`].
     pub fn tls(self, directory: impl Into<PathBuf>) -> Self {
         self.tls_of(directory.into(), Owner::Client)
+    }
+
+    pub(super) fn demand_users(mut self) -> Self {
+        let has_token = self.settings.token.is_some();
+        self.settings.users_demand = if has_token { UsersDemand::Required } else { UsersDemand::Preferred };
+        self
     }
 
     pub(super) fn tls_of(mut self, directory: PathBuf, owner: Owner) -> Self {

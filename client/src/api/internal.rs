@@ -11,7 +11,11 @@ use quorate_protocol::shard::{Report, Request, ShardId, Slots, slot_of};
 use quorate_tls::Owner;
 
 pub use super::address::{all_checked as checked_addresses, checked as checked_address};
-use super::client::{Core, of_older_server};
+pub use super::choice::{
+    Heritage, demand_users, has_outside_addresses, is_replaced, is_same_cluster, reaches_other_cluster,
+    with_token,
+};
+use super::client::of_older_server;
 pub use super::deletion::Deletion;
 pub use super::first_entries::FirstEntry;
 pub use super::regions::{Change as RegionsChange, clusters_at, no_region};
@@ -30,8 +34,8 @@ use crate::model::settings::Settings;
 pub use crate::shards::join_all;
 use crate::shards::{HOME, Router};
 use crate::{
-    Builder, Client, Condition, Conditional, Driver, Entry, Error, KeyRange, NodeStatus, Receipt,
-    SessionToken, Watch, WriteCall, Written,
+    Builder, Client, Condition, Conditional, Entry, Error, KeyRange, NodeStatus, Receipt, SessionToken,
+    Watch, WriteCall, Written,
 };
 
 /// Any steps but an increment, as one write. It is `Ok` also if a condition does not hold.
@@ -85,25 +89,6 @@ pub async fn release(client: &Client) -> Result<String, Error> {
     }
 }
 
-/// Makes a client with another token, which begins with what `client` knows: nodes, leaders and shards. With `is_bound`,
-/// it accepts only the same cluster. Otherwise it chooses one like a new client.
-pub fn with_token(client: &Client, token: &str, is_bound: bool) -> Result<(Client, Driver), Error> {
-    let token = AccessToken::new(token);
-    token.check()?;
-    let Core { shared, routing, .. } = &*client.handle;
-    let map = routing.router.map();
-    // A map has the id of each shard, and the shard at the named addresses may be gone.
-    let cluster_id = shared.cluster().0.filter(|_| is_bound && map.is_none());
-    let settings = Settings { token: Some(token), cluster_id, ..Settings::clone(&shared.settings) };
-    let (handle, driver) = shared.start_informed(settings);
-    let new = Client { handle: Core::new(handle), ..*client };
-    if let Some(map) = map {
-        router(&new).learn(&map);
-        new.handle.routing.clusters.learn_from(&routing.clusters);
-    }
-    Ok((new, driver))
-}
-
 /// Like [`Builder::tls`], but the client takes only the files of `owner`, also when they change.
 pub fn tls_of(builder: Builder, directory: &Path, owner: Owner) -> Builder {
     builder.tls_of(directory.into(), owner)
@@ -112,11 +97,6 @@ pub fn tls_of(builder: Builder, directory: &Path, owner: Owner) -> Builder {
 /// Makes the client accept only the nodes of this cluster.
 pub fn of_cluster(builder: Builder, cluster: quorate_protocol::ClusterId) -> Builder {
     builder.of_cluster(cluster)
-}
-
-/// Whether most nodes of the cluster at the named addresses now belong to another one, as after a restore.
-pub fn is_replaced(client: &Client) -> bool {
-    client.handle.shared.is_replaced()
 }
 
 /// Asks the leader of a shard whether it knows the client's user.

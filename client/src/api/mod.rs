@@ -3,6 +3,7 @@
 pub(crate) mod address;
 pub mod blocking;
 pub(crate) mod builder;
+mod choice;
 pub(crate) mod client;
 pub(crate) mod condition;
 mod debug;

@@ -13,7 +13,7 @@ use quorate_protocol::{ClusterId, NodeId};
 use crate::cluster::deadline::Deadline;
 use crate::cluster::driver::{Driver, Tasks};
 use crate::cluster::in_flight::InFlight;
-use crate::cluster::link::{self, ConnectError, Connected, Link, Unfit};
+use crate::cluster::link::{self, ConnectError, Connected, Fitness, Link};
 use crate::cluster::position::LeaderPosition;
 use crate::cluster::route::Route;
 use crate::cluster::session::Sessions;
@@ -21,7 +21,7 @@ use crate::cluster::{redial, silence, trace};
 use crate::model::error::{Error, LinkError};
 use crate::model::lock;
 use crate::model::reply::{Answer, NodeStatus};
-use crate::model::settings::Settings;
+use crate::model::settings::{Settings, UsersDemand};
 use crate::runtime::{self, Timer};
 
 /// The time limit of a probe, which checks whether a server that the client avoids is available again. It is
@@ -332,6 +332,10 @@ impl Shared {
     /// Asks the leader which nodes the cluster has. If the leader does not answer, for example because it has
     /// too many connections, asks all other servers.
     async fn ask_for_nodes(self: &Arc<Self>) {
+        // An answer would bind the client to a cluster whose users it has not checked.
+        if self.settings.users_demand == UsersDemand::Required && self.cluster().0.is_none() {
+            return;
+        }
         let addresses = lock(&self.servers).route.servers_to_ask_for_nodes();
         for server in &addresses {
             // No call waits for this, so the servers share the time of a pause.
@@ -416,6 +420,12 @@ impl Shared {
     /// See [`Route::foreign_servers`].
     pub(crate) fn foreign_servers(&self) -> Vec<String> {
         lock(&self.servers).route.foreign_servers()
+    }
+
+    /// Returns the links to the [outside servers](Route::outside_servers), and the clusters that have answered there.
+    pub(crate) fn outside_servers(self: &Arc<Self>) -> Vec<(Arc<Link>, Option<ClusterId>)> {
+        let outside = self.with_route(|route| route.outside_servers());
+        outside.into_iter().map(|(index, cluster)| (self.link_at(index), cluster)).collect()
     }
 
     /// See [`Route::is_replaced`].
@@ -512,13 +522,14 @@ struct RouteListener {
 }
 
 impl link::Listener for RouteListener {
-    fn may_find_better_cluster(&self, welcome: &Welcome, unfit: Unfit) -> bool {
-        let ask = |route: &mut Route, index| route.may_find_better_cluster(index, welcome, unfit);
+    fn may_find_better_cluster(&self, welcome: &Welcome, fitness: Fitness) -> bool {
+        let demand = self.shared.settings.demand_for_users();
+        let ask = |route: &mut Route, index| route.may_find_better_cluster(index, welcome, fitness, demand);
         self.shared.update_server(&self.link, ask) == Some(true)
     }
 
-    fn on_unfitness(&self, unfit: Unfit) {
-        self.shared.update_server(&self.link, |route, index| route.note_unfitness(index, unfit));
+    fn on_fitness(&self, fitness: Fitness) {
+        self.shared.update_server(&self.link, |route, index| route.note_fitness(index, fitness));
     }
 
     fn on_welcome(&self, welcome: &Welcome) -> Result<(), ConnectError> {

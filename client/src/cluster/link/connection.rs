@@ -24,7 +24,8 @@ use quorate_protocol::handshake::{HelloRefusal, Welcome};
 use quorate_protocol::response::{Outcome, Refusal, Response};
 use quorate_protocol::{extension, frame, limits, parse};
 
-use super::handshake::{ConnectError, Connected, Connector, Unfit, find_unfitness};
+use super::fitness::{Fitness, find_fitness};
+use super::handshake::{ConnectError, Connected, Connector};
 use super::liveness::{NO_ANSWER, ServerState};
 use super::tls::TlsChannel;
 use super::upkeep::NO_LONGER_USED;
@@ -49,11 +50,11 @@ const FORCED_READ_BYTES_MAX: usize = 16 << 20;
 
 /// A listener that is notified when a link has made or lost a connection.
 pub(crate) trait Listener {
-    /// Whether the client could still find a better cluster than that of this server, if that is unfit in this way.
-    fn may_find_better_cluster(&self, welcome: &Welcome, unfit: Unfit) -> bool;
+    /// Whether the client could still find a better cluster than that of this server, if that has this fitness.
+    fn may_find_better_cluster(&self, welcome: &Welcome, fitness: Fitness) -> bool;
 
-    /// Called when the client has passed over a server for this reason, after [`on_loss`](Self::on_loss).
-    fn on_unfitness(&self, unfit: Unfit);
+    /// Called with the fitness of a server's cluster. If the client passes it over, [`on_loss`](Self::on_loss) comes first.
+    fn on_fitness(&self, fitness: Fitness);
 
     /// Called when a server has accepted the client. An error means that the client does not accept the
     /// server.
@@ -76,7 +77,11 @@ pub(crate) trait Listener {
 
 /// Runs the connection to one server until the link accepts no further calls. `first_connection` may exist
 /// already.
-pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener, mut first_connection: Option<Connected>) {
+pub(crate) async fn drive(
+    link: Arc<Link>,
+    listener: impl Listener + Sync,
+    mut first_connection: Option<Connected>,
+) {
     let mut deadlines = DeadlineTimer::new(link.clone());
     let mut backoff = Backoff::new(link.settings.pause_max);
     // What the server has answered to the last attempt says more than that it has not answered this one yet.
@@ -106,13 +111,15 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener, mut first_co
                 None => connector.connect(link.attempt_delay()).await?,
             };
             connector.cancel_handshakes();
-            // The first welcome binds the client to a cluster. While another one may be available, the client must not
-            // choose one that serves no key.
-            if listener.may_find_better_cluster(&connected.welcome, Unfit::ShardWaits)
-                && let Some(unfit) = find_unfitness(&mut connected, &link.settings).await?
-                && listener.may_find_better_cluster(&connected.welcome, unfit)
-            {
-                return Err(ConnectError::Unfit(unfit));
+            // The first welcome binds the client to a cluster, so it must look for the best one before.
+            let may_find_better = |connected: &Connected, fitness| {
+                listener.may_find_better_cluster(&connected.welcome, fitness)
+            };
+            if let Some(fitness) = find_fitness(&mut connected, &link.settings, may_find_better).await? {
+                if may_find_better(&connected, fitness) {
+                    return Err(ConnectError::Unfit(fitness));
+                }
+                listener.on_fitness(fitness);
             }
             listener.on_welcome(&connected.welcome)?;
             Ok(connected)
@@ -151,8 +158,8 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener, mut first_co
                     listener.on_too_many_connections();
                 }
                 listener.on_loss(permanent_error(&link, &error));
-                if let ConnectError::Unfit(unfit) = error {
-                    listener.on_unfitness(unfit);
+                if let ConnectError::Unfit(fitness) = error {
+                    listener.on_fitness(fitness);
                 }
                 has_answered.store(!matches!(error, ConnectError::Io(_)), Ordering::Relaxed);
                 link.note_connect_failure(&error, backoff.next_pause());
@@ -572,7 +579,17 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let client = block_on(runtime::Stream::connect(listener.local_addr().unwrap())).unwrap();
         let (server, _) = listener.accept().unwrap();
-        (Connected { stream: client, tls: None, welcome: welcome(), round_trip: Default::default() }, server)
+        let address = ([127, 0, 0, 1], 0).into();
+        (
+            Connected {
+                address,
+                stream: client,
+                tls: None,
+                welcome: welcome(),
+                round_trip: Default::default(),
+            },
+            server,
+        )
     }
 
     #[test]

@@ -15,15 +15,12 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use quorate_protocol::handshake::{Hello, HelloRefusal, Reply, Role, Welcome};
-use quorate_protocol::health::ProblemKind;
-use quorate_protocol::reason::Reason;
-use quorate_protocol::response::{Outcome, Response};
-use quorate_protocol::{VERSION, extension, frame, limits, parse};
+use quorate_protocol::{VERSION, frame, limits, parse};
 use quorate_tls::TlsError;
 use thiserror::Error;
 
 use super::tls::TlsChannel;
-use super::{Link, encode_extension};
+use super::{Fitness, Link, Service};
 use crate::cluster::deadline;
 use crate::model::error::NOT_ENCRYPTED;
 use crate::model::lock;
@@ -32,6 +29,7 @@ use crate::runtime::{self, Stream, Timer};
 
 /// A connection on which requests may be sent.
 pub(crate) struct Connected {
+    pub(super) address: SocketAddr,
     pub(super) stream: Stream,
     /// The encryption of the connection; `None` without TLS.
     pub(super) tls: Option<TlsChannel>,
@@ -50,8 +48,11 @@ pub(crate) enum ConnectError {
     NotQuorate,
     #[error("the node has joined no cluster yet, so it may not belong to that of this client")]
     Unformed,
-    #[error("its cluster serves no key to this client now")]
-    Unfit(Unfit),
+    #[error("{}", match .0.service {
+        Service::Serves => "its cluster accepts any token, and another of the addresses may lead to the right one",
+        _ => "its cluster serves no key to this client now",
+    })]
+    Unfit(Fitness),
     /// The address has accepted the connection, but no answer came. Another program listens there, or the
     /// server hangs.
     #[error("a program listens at this address, but no Quorate server has answered")]
@@ -64,16 +65,6 @@ pub(crate) enum ConnectError {
     Unprotected(SocketAddr),
     #[error("{NOT_ENCRYPTED}{0}")]
     Tls(#[from] TlsError),
-}
-
-/// Why a client would rather choose another cluster.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Unfit {
-    NoLeader,
-    /// The cluster does not know the client's user. The token may be wrong, or this may be a removed shard.
-    UnknownUser,
-    /// The shard waits to be added or repaired. It may have no users, and then accepts any token.
-    ShardWaits,
 }
 
 /// A handshake is given up after this time. It has three round trips, and a node waits only 5 s for one of them.
@@ -303,41 +294,7 @@ pub(crate) async fn ask_for_welcome(
     Ok(result?.welcome)
 }
 
-/// Asks a node whether its cluster serves keys to this client, and returns the reason if it does not.
-pub(super) async fn find_unfitness(
-    connected: &mut Connected,
-    settings: &Settings,
-) -> Result<Option<Unfit>, ConnectError> {
-    // Without a leader, a node does not know whether its shard still waits.
-    if connected.welcome.leader.is_none() {
-        return Ok(Some(Unfit::NoLeader));
-    }
-    let timeout = settings.connect_timeout.saturating_add(connected.round_trip);
-    let Connected { stream, tls, .. } = connected;
-    let mut request = Vec::new();
-    encode_extension(extension::Operation::Health, 1, 0, &mut request);
-    let exchange = async {
-        match tls {
-            Some(tls) => tls.send(stream, &request).await?,
-            None => stream.send(&request).await?,
-        }
-        read_frame(stream, tls.as_mut(), limits::RESPONSE_BYTES_MAX).await
-    };
-    let answer = within(timeout, exchange).await?;
-    // A refusal has the basic format, and a health report has that of the extensions.
-    Ok(match (parse(&answer), parse(&answer)) {
-        (Ok(Response { outcome: Outcome::Refused(refusal), .. }), _) => {
-            // An older release does not know this request, which is no reason to reject its node.
-            (refusal.reason() != Reason::Unsupported).then_some(Unfit::UnknownUser)
-        }
-        (_, Ok(extension::Response { outcome: extension::Outcome::Health(health), .. })) => {
-            health.problem(ProblemKind::ShardWaits).map(|_| Unfit::ShardWaits)
-        }
-        _ => None,
-    })
-}
-
-async fn within<T>(
+pub(super) async fn within<T>(
     timeout: Duration,
     work: impl Future<Output = Result<T, ConnectError>>,
 ) -> Result<T, ConnectError> {
@@ -351,6 +308,15 @@ async fn handshake_with(
 ) -> Result<Connected, ConnectError> {
     // This comes first, so that the client does not connect at all if it may not send its token.
     let authentication = token_to_send(settings, server)?;
+    handshake_as(authentication, server, settings, on_accept).await
+}
+
+pub(super) async fn handshake_as(
+    authentication: &[u8],
+    server: SocketAddr,
+    settings: &Settings,
+    on_accept: impl FnOnce(),
+) -> Result<Connected, ConnectError> {
     let stream = Stream::connect(server).await?;
     on_accept();
     let mut hello = Vec::new();
@@ -366,7 +332,7 @@ async fn handshake_with(
         Reply::Welcome(welcome) if welcome.version == VERSION => {
             // The server may have been frozen. A long round trip would delay the detection of its next silence.
             let round_trip = runtime::elapsed(sent_at).min(settings.connect_timeout);
-            Ok(Connected { stream, tls, welcome, round_trip })
+            Ok(Connected { address: server, stream, tls, welcome, round_trip })
         }
         Reply::Welcome(_) => Err(ConnectError::NotQuorate),
         Reply::Refused(refusal) => Err(ConnectError::Refused(refusal)),
@@ -387,7 +353,7 @@ fn token_to_send(settings: &Settings, server: SocketAddr) -> Result<&[u8], Conne
 
 /// Reads the server's answer, which is exactly one frame. A server sends nothing more before the next
 /// request.
-async fn read_frame(
+pub(super) async fn read_frame(
     stream: &Stream,
     mut tls: Option<&mut TlsChannel>,
     bytes_max: usize,

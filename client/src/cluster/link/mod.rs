@@ -9,6 +9,7 @@
 //! whose calls need the same lock.
 
 mod connection;
+mod fitness;
 mod handshake;
 mod lanes;
 mod liveness;
@@ -39,7 +40,8 @@ use crate::model::settings::Settings;
 use crate::runtime;
 
 pub(crate) use connection::{Listener, drive};
-pub(crate) use handshake::{ConnectError, Connected, Connector, Unfit, ask_for_welcome};
+pub(crate) use fitness::{Fitness, Service};
+pub(crate) use handshake::{ConnectError, Connected, Connector, ask_for_welcome};
 use lanes::Lanes;
 use liveness::{CALL_CHECK_INTERVAL, Liveness};
 pub(crate) use liveness::{PING_TIMEOUT, TIME_PER_BYTE_MAX};

@@ -24,6 +24,7 @@
 //! - A firewall may hide all addresses that the nodes advertise. Once one of them has failed, the search for the leader
 //!   waits at none that has never answered. The client dials those [in the background](Route::take_dials).
 
+mod choice;
 mod nodes;
 mod refusals;
 
@@ -33,6 +34,7 @@ use std::time::{Duration, Instant};
 use quorate_protocol::handshake::{HelloRefusal, NodeAddress, Welcome};
 use quorate_protocol::{ClusterId, NodeId};
 
+use crate::cluster::link::Fitness;
 use crate::model::error::Error;
 use crate::model::settings::ReadFrom;
 use crate::runtime;
@@ -78,8 +80,8 @@ struct Server {
     refusal: Option<Error>,
     /// How many connections broke or failed since the server last accepted the client.
     failure_count: u32,
-    /// Whether the last of these has failed only because the server had no leader, or did not know the client's user.
-    was_passed_over: bool,
+    /// How well the server's cluster has suited the client. None if it was not asked, or a connection has failed since.
+    fitness: Option<Fitness>,
     /// Whether the client that this one has [begun from](Route::for_new_client) knew the server as one of its cluster.
     is_inherited: bool,
 }
@@ -88,9 +90,11 @@ struct Server {
 #[derive(Debug)]
 pub(crate) struct Route {
     servers: Vec<Server>,
-    /// The cluster of the first server that was reached. The client refuses servers of other clusters,
+    /// The cluster of the first server that was accepted. The client refuses servers of other clusters,
     /// because the client's sessions and log positions mean nothing there.
     cluster: Option<ClusterId>,
+    /// The cluster of the client that this one has [begun from](Route::for_new_client).
+    inherited_cluster: Option<ClusterId>,
     is_replaceable: bool,
     /// Whether reads may go to servers that the caller did not name.
     is_discovery_enabled: bool,
@@ -123,7 +127,7 @@ impl Server {
             was_behind: false,
             refusal: None,
             failure_count: 0,
-            was_passed_over: false,
+            fitness: None,
             is_inherited: false,
         }
     }
@@ -160,6 +164,7 @@ impl Route {
         let mut route = Self {
             servers: Vec::new(),
             cluster: None,
+            inherited_cluster: None,
             is_replaceable: false,
             is_discovery_enabled,
             leader: None,
@@ -511,7 +516,7 @@ impl Route {
     pub(crate) fn note_connection_loss(&mut self, index: usize, refusal: Option<Error>, now: Instant) {
         self.servers[index].refusal = refusal;
         self.servers[index].failure_count += 1;
-        self.servers[index].was_passed_over = false;
+        self.servers[index].fitness = None;
         self.mark_unreachable(index, now);
     }
 

@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
+use quorate_protocol::ClusterId;
 use quorate_protocol::handshake::{HelloRefusal, NodeAddress, Welcome};
 
 use super::{Route, Server};
-use crate::cluster::link::Unfit;
 use crate::model::error::Error;
 
 impl Route {
@@ -37,35 +37,12 @@ impl Route {
         nodes().filter(|server| is_foreign(server)).count() * 2 > nodes().count()
     }
 
-    /// Whether the client could still find a better cluster than that of the server at `index`. For that it must be bound
-    /// to none, and have an address that has not failed, and is not among the nodes in `welcome`.
-    pub(crate) fn may_find_better_cluster(&self, index: usize, welcome: &Welcome, unfit: Unfit) -> bool {
-        let may_be_better = |(other_index, server): (usize, &Server)| {
-            // Neither a wrong token nor an election may lead the client to a new shard, which accepts everybody.
-            let is_better = unfit == Unfit::ShardWaits && server.was_passed_over;
-            let is_same_cluster =
-                other_index == index || server.is_inherited && self.servers[index].is_inherited;
-            let is_untried = server.failure_count == 0 && !server.is_unformed;
-            !is_same_cluster
-                && (is_untried || is_better)
-                && welcome.nodes.iter().all(|node| *node.address != *server.address)
-        };
-        self.cluster.is_none()
-            && !welcome.nodes.is_empty()
-            && self.servers.iter().enumerate().any(may_be_better)
-    }
-
-    /// Notes that the last connection to a server has failed only because the client hoped for a better cluster.
-    pub(crate) fn note_unfitness(&mut self, index: usize, unfit: Unfit) {
-        self.servers[index].was_passed_over = unfit != Unfit::ShardWaits;
-    }
-
     /// Returns the list with which another client can begin. That client asks this one's leader first, and knows which
     /// addresses do not answer. It learns the rest by itself, as it may end at another cluster.
     pub(crate) fn for_new_client(&self) -> Self {
         let copy = |server: &Server| Server {
             is_named_by_caller: server.is_named_by_caller,
-            is_inherited: server.node.is_some() || !server.is_named_by_caller,
+            is_inherited: (server.node.is_some() || !server.is_named_by_caller) && !is_foreign(server),
             was_reached: server.was_reached,
             is_unreachable: server.is_unreachable,
             avoided_at: server.avoided_at,
@@ -73,6 +50,7 @@ impl Route {
         };
         Self {
             servers: self.servers.iter().map(copy).collect(),
+            inherited_cluster: self.cluster,
             search_cursor: self.server_for_leader(),
             ..Self::new(&[], self.is_discovery_enabled)
         }
@@ -129,7 +107,15 @@ impl Route {
 }
 
 fn is_foreign(server: &Server) -> bool {
-    matches!(server.refusal, Some(Error::HelloRefused { refusal: HelloRefusal::OtherFormation(_), .. }))
+    foreign_cluster(server).is_some()
+}
+
+/// The other cluster that has answered the last attempt to connect to a server.
+pub(super) fn foreign_cluster(server: &Server) -> Option<ClusterId> {
+    match server.refusal {
+        Some(Error::HelloRefused { refusal: HelloRefusal::OtherFormation(cluster), .. }) => Some(cluster),
+        _ => None,
+    }
 }
 
 /// Whether the server that has sent this answer to the handshake is the leader.

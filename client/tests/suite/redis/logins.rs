@@ -23,19 +23,19 @@ use crate::proxy;
 use crate::shards::builder;
 
 /// A cluster with an administrator. Clients without a token still have all permissions.
-struct Site {
-    cluster: TestCluster,
-    root: String,
+pub(super) struct Site {
+    pub(super) cluster: TestCluster,
+    pub(super) root: String,
 }
 
 impl Site {
-    fn start(replicas: u8) -> Self {
+    pub(super) fn start(replicas: u8) -> Self {
         let cluster = builder(replicas).start().unwrap();
         add("", &servers(&cluster), &["anonymous", "--admin"]);
         Self { root: add("", &servers(&cluster), &["root", "--admin"]), cluster }
     }
 
-    fn administer(&self, line: &str) -> String {
+    pub(super) fn administer(&self, line: &str) -> String {
         let words: Vec<_> = line.split(' ').collect();
         quorate_as(&self.root, &servers(&self.cluster), &words).printed().trim().into()
     }
@@ -51,7 +51,7 @@ fn connect_as_remote(proxy: &Proxy, host: &Host) -> BufReader<Encrypted> {
     BufReader::new(host.encrypt(socket.into()).unwrap())
 }
 
-fn log_in_as_remote(proxy: &Proxy, host: &Host, token: &str) -> String {
+pub(super) fn log_in_as_remote(proxy: &Proxy, host: &Host, token: &str) -> String {
     ask(&mut connect_as_remote(proxy, host), &format!("AUTH {}", token.trim()))
 }
 

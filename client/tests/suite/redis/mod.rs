@@ -7,6 +7,7 @@ mod commands;
 mod credentials;
 mod databases;
 mod failover;
+mod foreign;
 mod hot_keys;
 mod large;
 mod logins;

@@ -15,7 +15,7 @@ use smol::channel::Sender;
 use super::counts::Counts;
 use super::engine::{Common, Layout, Splitting};
 use super::refusals::Refusals;
-use super::users::Users;
+use super::users::{Origin, Users};
 
 /// How long connections may take to answer what they have received, when the proxy stops.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
@@ -100,7 +100,7 @@ impl Proxy {
 
     /// Asks the cluster for its map. Without the map, no other shard could be reached once the first has failed.
     pub(crate) async fn learn_layout(&self) {
-        if let Some(own) = self.users.without_login() {
+        if let Ok(own) = self.users.without_login(Origin::Trusted) {
             _ = own.client.shards().map().await;
             self.advise(&own.layout());
         }
@@ -143,8 +143,13 @@ impl Proxy {
         self.users.close().await;
     }
 
-    /// Whether a client may act as the proxy itself, and show a token without TLS.
-    pub(super) fn trusts(&self, peer: &Peer) -> bool {
-        self.settings.trusts_network || peer.remote.ip().to_canonical().is_loopback()
+    pub(super) fn origin(&self, peer: &Peer) -> Origin {
+        if self.settings.trusts_network || peer.remote.ip().to_canonical().is_loopback() {
+            Origin::Trusted
+        } else if peer.is_encrypted {
+            Origin::Encrypted
+        } else {
+            Origin::Plain
+        }
     }
 }

@@ -77,20 +77,25 @@ pub(crate) async fn check_within(listener: &Listener, timeout: Duration) -> Resu
 /// Checks that a leader answers, and accepts the proxy's own user. A proxy without a token may be meant only for logins.
 async fn check_leader(users: &Users, has_certificate: bool, timeout: Duration) -> Result<(), Obstacle> {
     let own = users.own();
-    if users.has_own_token {
+    if own.has_token {
         return Ok(own.check(timeout).await.result?);
     }
     let user = users.best_informed();
     // The cluster has accepted the certificate before, and no client has shown that it can log in instead.
-    let needs_certificate = has_certificate && own.knows_cluster.get() && !users.has_had_login.get();
-    let result = match needs_certificate || user.refused.get().is_none() {
+    let needs_certificate =
+        has_certificate && own.token_state().was_ever_accepted() && !users.has_had_login.get();
+    let result = match needs_certificate || !user.token_state().is_refused() {
         true => user.check(timeout).await.result,
         // This read needs no user, so it leaves no line in the audit log.
         false => user.client.with_deadline(timeout).get(RESERVED).await.map(drop),
     };
     match result {
         Err(error) if is_unauthenticated(&error) && needs_certificate => Err(Obstacle::CertificateRefused),
-        Err(error) if !is_unauthenticated(&error) => Err(error.into()),
+        Err(error) if !is_unauthenticated(&error) => {
+            // The proxy's own user may have chosen a foreign node that is gone now.
+            let takes_logins = users.may_be_elsewhere().await && users.exist(timeout).await == Ok(true);
+            if takes_logins { Ok(()) } else { Err(error.into()) }
+        }
         _ => Ok(()),
     }
 }

@@ -5,10 +5,9 @@ use quorate_protocol::user::name_in_token;
 use super::about::{REDIS_VERSION, client_name};
 use super::session::{Failure, Session};
 use crate::redis::commands::{Command, is};
-use crate::redis::errors::{
-    FROM_ELSEWHERE, NO_AUTH, NO_USERS, SYNTAX, WRONG_PASSWORD, is_unauthenticated, quoted,
-};
+use crate::redis::errors::{FROM_ELSEWHERE, NO_AUTH, NO_USERS, SYNTAX, WRONG_PASSWORD, quoted};
 use crate::redis::resp::{self, Reply, Version};
+use crate::redis::users::{Admission, Denial, Login, TokenState};
 
 const LOGGED_OUT: &str = "NOAUTH Authentication required: the token of this connection is no longer valid";
 
@@ -16,10 +15,10 @@ impl Session<'_> {
     /// Logs the client out if its user has gone. A client without a login follows the proxy's own token.
     pub(super) fn update_user(&mut self) {
         let Some(user) = &self.user else { return };
-        let users = &self.proxy.users;
+        let (users, origin) = (&self.proxy.users, self.proxy.origin(&self.peer));
         if !self.has_logged_in {
-            self.user = users.without_login();
-        } else if user.refused.get().is_some() || users.is_cluster_open() && !self.proxy.trusts(&self.peer) {
+            self.user = users.without_login(origin).ok();
+        } else if users.admit(origin, Login::WithToken(user.token_state())) != Admission::Granted {
             self.user = None;
         }
     }
@@ -36,11 +35,16 @@ impl Session<'_> {
         if self.has_logged_in {
             return Err(Reply::error(LOGGED_OUT));
         }
-        if !self.proxy.trusts(&self.peer) {
-            return Err(Reply::error(format!("NOAUTH Authentication required: {FROM_ELSEWHERE}")));
+        match self.proxy.users.without_login(self.proxy.origin(&self.peer)) {
+            Ok(own) => self.user = Some(own),
+            Err(Denial::FromElsewhere) => {
+                return Err(Reply::error(format!("NOAUTH Authentication required: {FROM_ELSEWHERE}")));
+            }
+            Err(Denial::UnknownUser | Denial::NoUsers) => {
+                self.proxy.users.check_again();
+                return Err(NO_AUTH);
+            }
         }
-        self.proxy.users.check_again();
-        self.user = Some(self.proxy.users.without_login().ok_or(NO_AUTH)?);
         Ok(())
     }
 
@@ -54,20 +58,21 @@ impl Session<'_> {
     }
 
     async fn log_in(&mut self, name: &[u8], password: &[u8]) -> Result<(), Failure> {
-        let (proxy, is_trusted) = (self.proxy, self.proxy.trusts(&self.peer));
-        let refused = |reply| {
+        let (proxy, origin) = (self.proxy, self.proxy.origin(&self.peer));
+        let refused = |denial| {
             proxy.counts.failed_logins.update(|count| count + 1);
-            Failure::Reply(reply)
+            Failure::Reply(match denial {
+                Denial::FromElsewhere => Reply::error(format!("ERR {FROM_ELSEWHERE}")),
+                Denial::UnknownUser => WRONG_PASSWORD,
+                Denial::NoUsers => NO_USERS,
+            })
         };
-        if !is_trusted && !self.peer.is_encrypted {
-            return Err(refused(Reply::error(format!("ERR {FROM_ELSEWHERE}"))));
+        if let Admission::Denied(denial) = proxy.users.admit(origin, Login::WithToken(TokenState::Unchecked))
+        {
+            return Err(refused(denial));
         }
-        let token = token(name, password).ok_or_else(|| refused(WRONG_PASSWORD))?;
-        let user = proxy.users.log_in(&token, is_trusted).await;
-        if user.as_ref().is_err_and(is_unauthenticated) {
-            return Err(refused(WRONG_PASSWORD));
-        }
-        self.user = Some(user?.ok_or_else(|| refused(NO_USERS))?);
+        let token = token(name, password).ok_or_else(|| refused(Denial::UnknownUser))?;
+        self.user = Some(proxy.users.log_in(&token, origin).await?.map_err(refused)?);
         self.has_logged_in = true;
         Ok(())
     }

@@ -83,7 +83,7 @@ pub(super) struct Session<'a> {
 
 impl<'a> Session<'a> {
     pub(super) fn new(proxy: &'a Proxy, peer: Peer) -> Self {
-        let user = proxy.users.without_login().filter(|_| proxy.trusts(&peer));
+        let user = proxy.users.without_login(proxy.origin(&peer)).ok();
         Self {
             proxy,
             peer,

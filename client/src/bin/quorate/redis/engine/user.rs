@@ -17,6 +17,7 @@ use crate::redis::counts::Counts;
 use crate::redis::cursors::Cursors;
 use crate::redis::keyspace_stats::KeyspaceStats;
 use crate::redis::scripts::Scripts;
+use crate::redis::users::LastCheck;
 
 /// How long the proxy remembers that nodes run an older release. Afterwards they may have been upgraded.
 const OLD_NODES_TIME: Duration = Duration::from_secs(60);
@@ -49,16 +50,19 @@ pub(in crate::redis) struct User {
     /// When the cluster has last refused a write across slots, although the map had one owner for all.
     pub(super) met_shards: Cell<Option<Instant>>,
     pub(super) met_old_nodes: Cell<Option<Instant>>,
-    /// When a leader has last said that there is no such user; none if one has accepted the user since.
-    pub(in crate::redis) refused: Cell<Option<Instant>>,
-    /// Whether the cluster is known to have had users when it accepted the token.
-    pub(in crate::redis) is_proven: Cell<bool>,
-    /// Whether the client has found a cluster that serves keys, and knows its shards.
-    pub(in crate::redis) knows_cluster: Cell<bool>,
+    /// Only the proxy's own user may have none.
+    pub(in crate::redis) has_token: bool,
+    pub(in crate::redis) created: Instant,
+    pub(in crate::redis) last_check: Cell<LastCheck>,
 }
 
 impl User {
-    pub(in crate::redis) fn new(common: &Common, client: Client, driver: Driver) -> Self {
+    pub(in crate::redis) fn new(
+        common: &Common,
+        client: Client,
+        driver: Driver,
+        token: Option<&str>,
+    ) -> Self {
         common.executor.spawn(driver).detach();
         let scripts = common.runs_scripts.then(Rc::default);
         let common = common.clone();
@@ -73,9 +77,9 @@ impl User {
             tickets: Tickets::default(),
             met_shards: Cell::default(),
             met_old_nodes: Cell::default(),
-            refused: Cell::default(),
-            is_proven: Cell::default(),
-            knows_cluster: Cell::default(),
+            has_token: token.is_some(),
+            created: Instant::now(),
+            last_check: Cell::default(),
         }
     }
 

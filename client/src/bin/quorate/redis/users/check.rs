@@ -5,15 +5,16 @@
 
 use std::collections::BTreeSet;
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_io::Timer;
 use futures_lite::future;
-use quorate_client::internal::{check_user, router};
+use quorate_client::internal::{Heritage, check_user, router};
 use quorate_client::shards::HOME;
 use quorate_client::{Error, ErrorKind, ProblemKind, Refusal};
 use quorate_protocol::shard::{Request, ShardId};
 
+use super::admission::TokenState;
 use crate::redis::engine::User;
 use crate::redis::errors::is_unauthenticated;
 
@@ -34,25 +35,55 @@ impl Answer {
     }
 }
 
+/// What the checks of a user have found.
+#[derive(Clone, Copy, Default)]
+pub(in crate::redis) struct LastCheck {
+    pub(super) token: TokenState,
+    /// Whether the last background check has got no verdict, and none has come since.
+    pub(super) is_silent: bool,
+}
+
 impl User {
-    /// Whether the client knows the cluster, and is still accepted there.
-    pub(in crate::redis) fn is_current(&self) -> bool {
-        self.knows_cluster.get() && self.refused.get().is_none()
+    pub(in crate::redis) fn token_state(&self) -> TokenState {
+        self.last_check.get().token
+    }
+
+    pub(super) fn update_token_state(&self, change: impl FnOnce(TokenState) -> TokenState) {
+        self.last_check.update(|last_check| LastCheck { token: change(last_check.token), ..last_check });
+    }
+
+    /// A refusal that has come during the proof goes first.
+    pub(super) fn note_proof(&self) {
+        self.update_token_state(|state| if state.is_accepted() { TokenState::Proven } else { state });
     }
 
     /// Asks a leader whether it knows the user.
     pub(in crate::redis) async fn check(&self, timeout: Duration) -> Answer {
-        let answer = self.ask_shards(timeout).await;
-        if answer.result.is_err() || self.knows_cluster.get() {
+        self.check_with(Heritage::Addresses, timeout).await
+    }
+
+    /// Like [`check`](Self::check). A client that has inherited its cluster need not learn the shards.
+    pub(super) async fn check_with(&self, heritage: Heritage, timeout: Duration) -> Answer {
+        let mut answer = self.ask_shards(timeout).await;
+        if answer.result.is_err() || self.token_state().was_ever_accepted() {
             return answer;
         }
+        if heritage != Heritage::Cluster {
+            answer = self.ask_owners(answer, timeout).await;
+        }
+        if answer.result.is_ok() && self.token_state() == TokenState::Unchecked {
+            self.update_token_state(|_| TokenState::Accepted);
+        }
+        answer
+    }
+
+    /// Learns the shards from the one that has given this acceptance, and asks them again.
+    async fn ask_owners(&self, answer: Answer, timeout: Duration) -> Answer {
         if let Err(error) = self.learn_cluster(answer.shard, timeout).await {
             return Answer { result: Err(error), ..answer };
         }
         // The named addresses may be those of a removed shard, whose users are out of date.
-        let answer = if self.client.is_sharded() { self.ask_shards(timeout).await } else { answer };
-        self.knows_cluster.set(answer.result.is_ok());
-        answer
+        if self.client.is_sharded() { self.ask_shards(timeout).await } else { answer }
     }
 
     /// Finds out whether the user is still valid. Unlike a login, this waits for the final verdict.
@@ -62,6 +93,7 @@ impl User {
         if !answer.is_verdict() && self.client.is_sharded() {
             answer = self.ask_shards(timeout).await;
         }
+        self.last_check.update(|last_check| LastCheck { is_silent: !answer.is_verdict(), ..last_check });
         answer.result?;
         // Without a new map, the checks of an idle user could go to a shard that was removed.
         _ = router(&self.client).report(answer.shard, Request::Report, timeout).await;
@@ -130,7 +162,9 @@ impl User {
     pub(super) async fn ask_lowest(&self, timeout: Duration) -> Answer {
         let answer = self.ask(self.shards().pop_first().unwrap_or(HOME), timeout).await;
         if answer.is_verdict() {
-            self.refused.set(answer.result.is_err().then(Instant::now));
+            let state = self.token_state();
+            let token = if answer.result.is_ok() { state.after_acceptance() } else { state.after_refusal() };
+            self.last_check.set(LastCheck { token, is_silent: false });
         }
         Answer { is_final: true, ..answer }
     }
