@@ -1,7 +1,8 @@
 //! Connects to another replica, and logs the reason if that fails.
 //!
 //! Every attempt looks up the replica's name again, because addresses change, and repeats that while it waits. If the
-//! lookup is slow or fails, the name's last addresses serve. The one that answered the last time is preferred.
+//! lookup is slow or fails, the name's last addresses serve, until a node refuses this one there. The one that answered
+//! the last time is preferred.
 //!
 //! If the replica does not answer at its known address, this node also tries the address that the replica
 //! gave when it connected to this node. The replica may have moved while this node was down, and may lead
@@ -94,14 +95,17 @@ pub(super) enum DialError {
 }
 
 impl DialError {
-    /// The state of a link whose attempt to connect to `address` has ended with this error.
-    pub(super) fn link_state(&self, address: &str) -> LinkState {
+    fn fault(&self) -> LinkFault {
         let fault = match self {
             Self::Addresses(Failures(failures)) => failures.iter().map(|(_, error)| error.fault()).max(),
             Self::Name(_) | Self::NameTimeout | Self::NewAddress | Self::Unneeded => None,
         };
-        let fault = fault.unwrap_or(LinkFault::NotReached);
-        LinkState::Down { address: address.to_owned(), fault, why: self.to_string() }
+        fault.unwrap_or(LinkFault::NotReached)
+    }
+
+    /// The state of a link whose attempt to connect to `address` has ended with this error.
+    pub(super) fn link_state(&self, address: &str) -> LinkState {
+        LinkState::Down { address: address.to_owned(), fault: self.fault(), why: self.to_string() }
     }
 }
 
@@ -238,7 +242,14 @@ impl PeerDialer {
         };
         let link =
             future::or(try_addresses(event_loop, &addresses, address::connect, may_greet, open), new_address);
-        let link = link.await.map_err(|error| lookup_error.unwrap_or(error))?;
+        let link = match link.await {
+            // Another cluster may have that address by now, so the next dial depends on its lookup.
+            Err(error) if error.fault() >= LinkFault::Refused => {
+                name.addresses.clear();
+                return Err(error);
+            }
+            link => link.map_err(|error| lookup_error.unwrap_or(error))?,
+        };
         self.answered = Some(link.remote);
         Ok(Link { address: name.text.clone(), ..link })
     }
