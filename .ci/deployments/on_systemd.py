@@ -142,7 +142,7 @@ class Site:
             self.moves_data(standby, takeover)
             require(int(standby.run(token)) > int(desk.run(token)), "the fencing token has gone back")
             for side in desk, standby:
-                await_status(side, "split brain: after")
+                await_status(side, "split brain: both")
         for node in self.nodes:
             node.paste(steps(DISASTER, "Keep the old cluster out"))
         await_status(standby, "well")

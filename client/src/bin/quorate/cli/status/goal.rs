@@ -176,7 +176,7 @@ impl<'a> ClusterView<'a> {
         if !(votes || row.is_learner)
             || own.repairing
             || is_hung
-            || row.problem(ProblemKind::Outvoted).is_some()
+            || row.health.is_some_and(super::has_stopped)
         {
             return Some(row.state.text());
         }

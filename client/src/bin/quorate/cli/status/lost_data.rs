@@ -28,8 +28,18 @@ impl<'a> LostData<'a> {
             // A fixed leader learns the cluster from no other node, so it waits to form a new one.
             false => has_formed && own.leadership == Leadership::Configured(own.node),
         };
-        let lost = answers().filter(has_lost_data).map(|own| own.node).collect();
+        let stopped = members.iter().filter(|row| row.is_second_cluster()).filter_map(|row| row.id);
+        let lost = answers().filter(has_lost_data).map(|own| own.node).chain(stopped).collect();
         Self { members, lost }
+    }
+
+    fn answers_with_data(&self) -> impl Iterator<Item = &'a Status<'a>> {
+        self.members.iter().filter_map(|row| row.own.as_ref()).filter(|own| !self.lost.contains(own.node))
+    }
+
+    /// The status that has today's m and n. A node that has lost its data may know only those of the founding.
+    pub(super) fn newest_with_data(&self) -> Option<&'a Status<'a>> {
+        self.answers_with_data().max_by_key(|own| (own.term, own.formed, own.last))
     }
 
     /// Returns `node 1 has lost its data`, or the plural.
@@ -38,8 +48,18 @@ impl<'a> LostData<'a> {
         format!("{} {verb} data", nodes_words(self.lost.iter()))
     }
 
-    /// Says which node to restore from, if no leader can ever come. `newest` is the status with the highest term.
-    pub(super) fn dead_end(&self, newest: &Status<'_>) -> Option<String> {
+    /// Says which node to restore from, if no leader can ever come.
+    pub(super) fn dead_end(&self) -> Option<String> {
+        if self.lost.is_empty() {
+            return None;
+        }
+        let Some(newest) = self.newest_with_data().filter(|own| own.formed) else {
+            return Some(format!(
+                "{}, and no node with data has answered: start the others, and add them to --servers; if none has \
+                 data, restore the newest backup",
+                self.words()
+            ));
+        };
         let voters = usize::from(newest.quorums.replicas()).saturating_sub(self.lost.len());
         let can_recover = match newest.leadership {
             Leadership::Configured(leader) => !self.lost.contains(leader),
@@ -59,15 +79,13 @@ impl<'a> LostData<'a> {
     fn source(&self) -> String {
         let ids = self.members.iter().filter_map(|row| row.id);
         let survivors: NodeSet = ids.filter(|id| !self.lost.contains(*id)).collect();
-        let answers = self.members.iter().filter_map(|row| row.own.as_ref());
-        let longest = answers.filter(|own| survivors.contains(own.node)).max_by_key(|own| own.last);
         let names = nodes_words(survivors.iter());
-        match (survivors.len(), longest) {
-            (0, _) => "the newest backup".into(),
-            (1, _) => names,
+        match self.answers_with_data().max_by_key(|own| own.last) {
             // A status lacks the term of the last entry, and a longer log may end in entries of a deposed leader.
-            (_, Some(longest)) => format!("the most complete of {names}, probably node {}", longest.node),
-            (_, None) => format!("the most complete of {names}"),
+            Some(longest) if survivors.len() > 1 => {
+                format!("the most complete of {names}, probably node {}", longest.node)
+            }
+            _ => names,
         }
     }
 }

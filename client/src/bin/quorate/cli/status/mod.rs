@@ -91,6 +91,11 @@ impl Answer {
         self.health.as_ref()?.problem(kind)
     }
 
+    /// Whether the node began a second cluster, and has stopped. Its status then says nothing about the real one.
+    fn is_second_cluster(&self) -> bool {
+        self.problem(ProblemKind::SecondCluster).is_some()
+    }
+
     /// Whether `other` may be from the data directory that this node knows as `node`.
     fn may_know_as(&self, node: NodeId, other: &Self) -> bool {
         let known = self.health.as_ref().and_then(|health| match self.status.view().node == node {
@@ -178,7 +183,8 @@ async fn survey(
         for (node, asking) in others.collect::<Vec<_>>() {
             let QueriedServer { server, answer, .. } = asking.await.0;
             let answer = answer.and_then(|answer| {
-                match (answer.status.view().node, answer.cluster) == (node, cluster) {
+                let is_of_cluster = answer.cluster == cluster || answer.is_second_cluster();
+                match answer.status.view().node == node && is_of_cluster {
                     true => Ok(answer),
                     false => Err(NoAnswer::OtherNode(node)),
                 }
@@ -257,9 +263,9 @@ async fn answer(builder: Builder) -> Result<Answer, Error> {
         }
         None => (None, None, None),
     };
-    let members = match health.as_ref().and_then(|health| health.problem(ProblemKind::Outvoted)) {
-        Some(_) => None, // Such a node would refuse the request.
-        None => configuration(&client.with_deadline(deadline.refresh()), &status).await,
+    let members = match health.as_ref().is_some_and(has_stopped) {
+        true => None, // Such a node would refuse the request.
+        false => configuration(&client.with_deadline(deadline.refresh()), &status).await,
     };
     let learners = members.iter().flat_map(Configuration::members).filter(|member| !member.is_voter());
     let learners = learners.map(|member| member.node).collect();
@@ -278,6 +284,11 @@ async fn answer(builder: Builder) -> Result<Answer, Error> {
     })
 }
 
+/// Whether a node neither serves nor votes, because its data is not that of the cluster.
+fn has_stopped(health: &Health) -> bool {
+    [ProblemKind::Outvoted, ProblemKind::SecondCluster].into_iter().any(|kind| health.problem(kind).is_some())
+}
+
 /// Returns none if the node does not know the request. Any other error stays one, as it may hide a problem.
 fn supported<T>(answer: Result<T, Error>) -> Result<Option<T>, Error> {
     match answer {
@@ -286,18 +297,19 @@ fn supported<T>(answer: Result<T, Error>) -> Result<Option<T>, Error> {
     }
 }
 
-/// Returns the members that a node knows. Asks the node for them only if some node does not vote. Returns none
+/// Returns the members that a node knows. Asks the node for them only if some node may not vote. Returns none
 /// if the node runs an older release, in which the members never change.
 async fn configuration(client: &Client, status: &NodeStatus) -> Option<Configuration> {
-    if !has_member_without_vote(&status.view()) {
+    if !may_have_member_without_vote(&status.view()) {
         return None;
     }
     client.members().await.ok().map(|members| members.configuration)
 }
 
-/// Whether the node itself or a follower that it reports does not vote.
-fn has_member_without_vote(status: &Status<'_>) -> bool {
-    status.formed && !(status.voting && status.followers.iter().all(|follower| follower.voting))
+/// Whether the node itself or a follower that it reports does not vote, or there is no leader to report that.
+fn may_have_member_without_vote(status: &Status<'_>) -> bool {
+    let all_vote = status.voting && status.followers.iter().all(|follower| follower.voting);
+    status.formed && !(all_vote && status.leader.is_some())
 }
 
 /// Returns an error if the server refuses the connection. Otherwise, this future never ends. The client

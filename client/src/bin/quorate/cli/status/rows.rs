@@ -32,6 +32,8 @@ pub(super) struct Row<'a> {
     pub(super) is_learner: bool,
     /// Whether the node runs, but is no member. Another data directory may be the member with its number.
     pub(super) is_outside: bool,
+    /// Whether the node knows no leader, and a member and the node refuse each other.
+    pub(super) is_refused: bool,
     pub(super) state: NodeState,
 }
 
@@ -70,9 +72,11 @@ pub(super) fn rows<'a>(servers: &[&'a QueriedServer], leader: Option<&'a Answer>
             return asked.is_named.then_some(Row { id, ..row });
         };
         // Only the leader surely knows who is a member.
-        let is_outside = leader
-            .map_or(answer.is_outside, |leader| !is_leader_or_its_follower(leader, answer))
-            || answer.problem(ProblemKind::NotMember).is_some();
+        let is_outside = match leader {
+            _ if answer.problem(ProblemKind::NotMember).is_some() => true,
+            Some(leader) => !is_leader_or_its_follower(leader, answer),
+            None => answer.is_outside && !answers().any(|other| knows_as_later_member(other, answer)),
+        };
         let (own, health) = (answer.status.view(), answer.health.as_ref());
         Some(Row {
             id: Some(own.node),
@@ -104,8 +108,13 @@ pub(super) fn rows<'a>(servers: &[&'a QueriedServer], leader: Option<&'a Answer>
         let server = addresses().find(|(node, _)| *node == id).map_or("", |(_, address)| address);
         rows.push(Row { id: Some(id), server, ..Row::default() });
     }
+    // A second cluster refuses all members, which are not to blame.
+    let stopped: NodeSet =
+        rows.iter().filter(|row| row.is_second_cluster()).filter_map(|row| row.id).collect();
     for row in &mut rows {
         let Some(id) = row.id else { continue };
+        row.is_refused =
+            row.own.as_ref().is_some_and(|own| own.leader.is_none()) && row.reports_refusal(stopped);
         if !row.is_outside && row.own.as_ref().is_none_or(|own| own.formed) {
             row.seen = followers.iter().find(|follower| follower.node == id).copied();
         }
@@ -140,7 +149,18 @@ fn is_leader_or_its_follower(leader: &Answer, answer: &Answer) -> bool {
     is_listed && leader.may_know_as(node, answer)
 }
 
+/// Whether `other` has a longer log, and lists the node of `answer`. A node with a new disk knows only the founders
+/// until it gets the log.
+fn knows_as_later_member(other: &Answer, answer: &Answer) -> bool {
+    let own = answer.status.view();
+    other.status.view().last > own.last && other.nodes.iter().any(|(node, _)| *node == own.node)
+}
+
 impl Row<'_> {
+    pub(super) fn is_second_cluster(&self) -> bool {
+        self.problem(ProblemKind::SecondCluster).is_some()
+    }
+
     pub(super) fn problem(&self, kind: ProblemKind) -> Option<&Problem> {
         self.health?.problem(kind)
     }
@@ -185,6 +205,7 @@ impl Row<'_> {
 
     pub(super) fn role(&self) -> &'static str {
         match &self.own {
+            _ if self.is_second_cluster() => "",
             Some(own) if self.is_outside && own.role != Role::Leader => "",
             Some(_) if self.is_learner => "learner",
             Some(own) => role(own.role),
@@ -215,10 +236,11 @@ impl Row<'_> {
         }
     }
 
-    /// Whether the node knows no leader, and a member and the node refuse each other.
-    pub(super) fn is_refused(&self) -> bool {
-        self.own.as_ref().is_some_and(|own| own.leader.is_none())
-            && self.problem(ProblemKind::Refused).is_some()
+    /// Whether this node and a member refuse each other, apart from the members in `except`.
+    fn reports_refusal(&self, except: NodeSet) -> bool {
+        let mut problems = self.health.iter().flat_map(|health| &health.problems);
+        problems
+            .any(|problem| problem.kind == ProblemKind::Refused && problem.nodes.common(except).is_empty())
     }
 
     /// Returns the state of the node, apart from its links to other followers. `differs` says whether another
@@ -229,11 +251,11 @@ impl Row<'_> {
         let is_reachable = self.seen.is_some_and(|seen| seen.reachable);
         let words = match (&self.own, &self.seen, self.obstacle(), checkpoint) {
             _ if has(ProblemKind::Outvoted) => "stopped: data differs",
-            _ if has(ProblemKind::SecondCluster) => "stopped: second cluster",
+            _ if self.is_second_cluster() => "stopped: second cluster",
             _ if has(ProblemKind::SplitBrain) => "split brain",
             _ if differs => "data differs",
             _ if self.is_outside => "not a member",
-            _ if self.is_refused() || link == Some(ProblemKind::Refused) => "refused",
+            _ if self.is_refused || link == Some(ProblemKind::Refused) => "refused",
             _ if link == Some(ProblemKind::NotHeard) => "cannot reach leader",
             (None, _, None, None) if self.has_slow_link && !is_reachable && link.is_none() => {
                 "down or slow link"
@@ -317,7 +339,7 @@ impl Row<'_> {
         }
         let is_told_by = |other: &Row<'_>, problem: &Problem| match problem.kind {
             ProblemKind::Diverged => other.problem(ProblemKind::Outvoted).is_some(),
-            ProblemKind::Refused => other.is_refused() && !self.is_refused(),
+            ProblemKind::Refused => other.is_second_cluster() || other.is_refused && !self.is_refused,
             // The leader says where it looks for a learner, whose address no node may ever have reached.
             ProblemKind::NotReached if other.is_learner && self.is_leader() => false,
             ProblemKind::NotReached => other.own.is_none() && other.seen.is_none_or(|seen| !seen.reachable),

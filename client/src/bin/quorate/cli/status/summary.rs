@@ -110,7 +110,8 @@ impl<'a> Cluster<'a> {
         // Several nodes may report that they lead, because an old leader may not know about the new one. The
         // node with the highest term is the new leader.
         let answers = servers.iter().filter_map(|asked| asked.answer.as_ref().ok());
-        let leaders = answers.filter(|answer| answer.status.view().role == Role::Leader);
+        let leaders =
+            answers.filter(|answer| answer.status.view().role == Role::Leader && !answer.is_second_cluster());
         let leader = leaders.max_by_key(|answer| answer.status.view().term);
         Self { leader: leader.map(|leader| leader.status.view()), rows: rows(servers, leader) }
     }
@@ -261,12 +262,22 @@ impl<'a> Cluster<'a> {
 
     /// Describes a cluster whose leader has not answered, or that has no leader.
     fn without_leader(&self, slow: Slow) -> String {
-        let members = self.rows.iter().filter(|row| !row.is_outside).filter_map(|row| row.own.as_ref());
-        let Some(newest) = members.max_by_key(|own| (own.term, own.formed, own.leader.is_some())) else {
+        let members = self.rows.iter().filter(|row| !row.is_outside && !row.is_second_cluster());
+        let answers = members.filter_map(|row| row.own.as_ref());
+        let Some(newest) = answers.max_by_key(|own| (own.term, own.formed, own.leader.is_some(), own.last))
+        else {
+            let stopped = self.nodes(Row::is_second_cluster);
+            if !stopped.is_empty() {
+                return format!(
+                    "serves nothing: {} began a new, empty cluster beside the existing one; to see that one, add its \
+                     nodes to --servers",
+                    nodes_words(stopped.iter())
+                );
+            }
             return match self.rows.iter().any(|row| row.own.is_some()) {
                 true => {
-                    "no member was reached, only nodes that were removed or are not added yet: add a \
-                         member to --servers"
+                    "no member was reached, only nodes that were removed, are not added yet, or have no data: add \
+                     a member to --servers"
                 }
                 false => "no node was reached",
             }
@@ -276,7 +287,7 @@ impl<'a> Cluster<'a> {
         // An elected leader that was not reached may still admit the nodes.
         let may_have_leader =
             newest.leader.as_ref().is_some_and(|leader| !lost_data.lost.contains(leader.node));
-        if !may_have_leader && let Some(words) = lost_data.dead_end(newest) {
+        if !may_have_leader && let Some(words) = lost_data.dead_end() {
             return words;
         }
         if let Some(NodeAddress { node, address }) = &newest.leader {
@@ -298,9 +309,10 @@ impl<'a> Cluster<'a> {
                 ),
             };
         }
-        let (replicas, needed) = (newest.quorums.replicas(), newest.quorums.election_quorum());
+        let quorums = lost_data.newest_with_data().unwrap_or(newest).quorums;
+        let (replicas, needed) = (quorums.replicas(), quorums.election_quorum());
         let up = self.nodes(|row| !row.is_outside && !row.is_learner && row.own.is_some());
-        let is_refused = self.rows.iter().any(|row| !row.is_outside && row.is_refused());
+        let is_refused = self.rows.iter().any(|row| !row.is_outside && row.is_refused);
         let unknown = usize::from(replicas).saturating_sub(self.rows.len());
         if !newest.formed && !is_refused {
             format!("the cluster has not formed: it waits until all {replicas} nodes are connected")

@@ -356,6 +356,62 @@ fn a_cluster_that_has_lost_too_much_data_for_an_election_names_the_node_to_resto
 }
 
 #[test]
+fn nodes_without_data_do_not_decide_by_the_m_and_n_of_the_founding() {
+    let survivor = |node, quorums| {
+        answered(Status {
+            role: Role::Follower,
+            leader: None,
+            followers: Vec::new(),
+            quorums,
+            ..status(node)
+        })
+    };
+    let empty = |node, quorums| {
+        let follower = Status { role: Role::Follower, followers: Vec::new(), ..status(node) };
+        answered(Status { leader: None, voting: false, last: 0, quorums, ..follower })
+    };
+    let [one, three, five] = [(1, 1), (3, 2), (5, 3)].map(|(m, n)| Quorums::new(m, n).unwrap());
+    let mut added = empty(2, one);
+    added.answer.as_mut().unwrap().is_outside = true;
+    let (verdict, states, _) = judged(&[survivor(3, three), empty(1, one), added]);
+    assert!(verdict.contains("restore from node 3,") && states[1] == "not admitted", "{verdict}");
+
+    let shrunk = judged(&[survivor(1, three), empty(2, five), empty(3, five)]).0;
+    assert!(shrunk.contains("restore from node 1,"), "{shrunk}");
+    let grown = judged(&[survivor(1, five), empty(2, three), empty(3, three), silent(4), silent(5)]).0;
+    assert!(grown.ends_with("so 3 other nodes must be up to elect one"), "{grown}");
+    let alone = judged(&[empty(1, one)]).0;
+    assert!(alone.starts_with("node 1 has lost its data, and no node with data has answered"), "{alone}");
+}
+
+#[test]
+fn a_second_cluster_says_why_it_has_stopped_and_counts_as_a_lost_disk_of_the_real_one() {
+    let second = || {
+        let alone = Status { quorums: Quorums::new(1, 1).unwrap(), term: 9, leader: None, ..status(3) };
+        let mut asked = reported(alone, &[(ProblemKind::SecondCluster, 3, "move it aside")]);
+        let answer = asked.answer.as_mut().unwrap();
+        (answer.cluster, answer.nodes) = (None, vec![(id(3), address(3))]);
+        asked
+    };
+    let refused = |status| reported(status, &[(ProblemKind::Refused, 3, "it has stopped")]);
+    let (verdict, _, below) = judged(&[second()]);
+    assert!(verdict.starts_with("serves nothing: node 3") && below == "node 3: move it aside\n", "{verdict}");
+
+    let (verdict, _, below) = judged(&[second(), refused(status(1)), refused(status(2))]);
+    assert!(verdict.starts_with("takes writes, but has a problem (node 3: stopped: second"), "{verdict}");
+    assert_eq!(below, "node 3: move it aside\n");
+
+    let survivor = || refused(Status { leader: None, ..status(2) });
+    let verdict = judged(&[second(), silent(1), survivor()]).0;
+    assert!(
+        verdict.ends_with("node 3 has lost its data, so 2 other nodes must be up to elect one"),
+        "{verdict}"
+    );
+    let empty = answered(Status { role: Role::Follower, leader: None, voting: false, last: 0, ..status(1) });
+    assert!(judged(&[second(), empty, survivor()]).0.contains("restore from node 2,"));
+}
+
+#[test]
 fn a_learner_is_no_problem_but_a_node_that_waits_to_be_admitted_is() {
     let silent_member = FollowerStatus { voting: false, ..follower(4) };
     let leader =
