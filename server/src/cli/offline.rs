@@ -128,7 +128,8 @@ Exit codes:
     /// The field `doubt` of 'check --format json' gives the cause: `removed`, `no-member`, `learner`,
     /// `replaced` (by a newer data directory), `not-admitted` (after a new disk), `not-formed` (the node has
     /// not formed or joined a cluster), `repairing` (its log), `cache-lost` (the machine may have stopped with
-    /// --durability os), `diverged` (from a majority), `cut-off` (not up to date with a leader for 10 s), or `unreadable` (the files that name the members).
+    /// --durability os), `diverged` (from a majority), `second-cluster` (begun beside the real one), `cut-off`
+    /// (not up to date with a leader for 10 s), or `unreadable` (the files that name the members).
     #[command(after_help = "\
 Back up the leader, as a follower may hold less. The backup may be moved or
 copied as a directory, and 'quorate-server check TO' verifies it at any time.

@@ -27,10 +27,7 @@ pub enum DirectoryError {
         holder: String,
     },
     /// The directory was created with settings other than those of this start (R4).
-    #[error(
-        "{} was made with {differences}: start with the settings that it was made with, or use another directory",
-        path.display()
-    )]
+    #[error("{} was made with {differences}{}", path.display(), advice_on_other_settings(path, differences))]
     OtherSettings {
         /// The directory.
         path: PathBuf,
@@ -191,8 +188,9 @@ impl DirectoryError {
     /// The advice for a directory with which no node can start. An empty directory is harmless only while
     /// another node leads: otherwise the old one may have the only copy of some writes.
     pub(crate) const REPLACE: &str = "keep the directory aside. While another node leads, start this one with an \
-                                      empty directory, and run 'quorate admit'. If none can lead, restore a \
-                                      backup of the node with the newest data as a new cluster";
+                                      empty directory and all members in its settings, and run 'quorate admit'. If \
+                                      none can lead, restore a backup of the node with the newest data as a new \
+                                      cluster";
 
     /// Whether a file operation failed only because disk space or another resource ran out. A failed sync
     /// does not count, because it is then unknown what the disk holds.
@@ -217,6 +215,18 @@ impl DirectoryError {
             | Self::VoteLost { .. } => DirectoryErrorKind::Damaged,
             Self::Io { .. } => DirectoryErrorKind::Failed,
         }
+    }
+}
+
+/// The old settings of a cluster of one are no remedy if its node belongs to a larger cluster.
+fn advice_on_other_settings(directory: &Path, differences: &str) -> &'static str {
+    if directory.join(super::SECOND_CLUSTER).exists() {
+        ", and has begun a second cluster: move its files aside, and start again with all members listed"
+    } else if differences.contains("replicas \"1\",") {
+        ": if a larger cluster has this node as a member, move the files aside. Otherwise start with the settings \
+         that it was made with, or use another directory"
+    } else {
+        ": start with the settings that it was made with, or use another directory"
     }
 }
 

@@ -35,7 +35,8 @@ impl Builder {
     /// Adds members, each as `ID=HOST:PORT` with the address at which the other nodes reach it. Name all of them, this
     /// node included. An item may list several, with commas between them. Default: this node is a cluster of one.
     ///
-    /// Once the cluster has formed, its members are stored, and `quorate members` changes them.
+    /// Once the cluster has formed, its members are stored, and `quorate members` changes them. List the new ones here,
+    /// too: a node that lists only itself and loses its directory begins a [second cluster](super::ErrorKind::SecondCluster).
     pub fn members(mut self, members: impl IntoIterator<Item = impl Into<String>>) -> Self {
         for item in members {
             self.members.extend(item.into().split(',').map(|member| member.trim().to_owned()));

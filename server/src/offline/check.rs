@@ -33,7 +33,8 @@ pub use summary::{CurrentMember, IdentitySummary, MemberSummary, MembershipSumma
 
 const START_REFUSED_ADVICE: &str = "no node starts with this directory (exit code 4): put back the file from a copy of \
                        the directory; if there is none, keep the directory aside; while another node leads, \
-                       start this node with an empty directory, and otherwise restore the copy with the newest data";
+                       start this node with an empty directory and all members in its settings, and otherwise \
+                       restore the copy with the newest data";
 const REFUSES_ALONE: &str = "no node starts with this directory (exit code 4): put back the file from a copy \
                              of the directory; if there is none, keep the directory, and try 'quorate-server recover' \
                              first, as it may save newer writes. If that fails, restore a backup into an empty \

@@ -353,7 +353,7 @@ fn the_first_log_line_has_the_stored_quorum_and_not_that_of_the_settings() {
 
 #[test]
 fn a_node_logs_once_that_it_was_removed() {
-    const REMOVED: &str = "this node was removed from the cluster: stop it";
+    const REMOVED: &str = "it was removed from the cluster: stop it";
     // The members do not wait for a removed node. If it is slow, it misses the entry, and is only refused.
     let log = wait_for("a removal that reaches the node", || {
         let (mut cluster, client) = three_processes("2");

@@ -47,8 +47,8 @@ impl fmt::Display for Divergence {
             true => {
                 ", so this node neither serves nor votes: stop it, and move its data directory aside, which may \
                  hold writes that the others lack. If another node leads, start this one with an empty \
-                 directory, and run 'quorate admit'. If no other can lead, restore another node's data as a new \
-                 cluster"
+                 directory and all members in its settings, and run 'quorate admit'. If no other can lead, restore \
+                 another node's data as a new cluster"
             }
             false => {
                 ": start all members. A node that differs from a majority then usually stops serving, and says \

@@ -182,8 +182,9 @@ impl Formation {
             let own = joined.node;
             tracing::warn!(
                 "node {own} had another data directory before, so it has no vote for now: once it has caught \
-                 up with the leader, make it a voting member again with 'quorate admit {own}'. If no leader \
-                 can be elected, restore a backup of the node with the newest data as a new cluster"
+                 up with the leader, make it a voting member again with 'quorate admit {own}', unless it is a \
+                 learner. If no leader can be elected, restore a backup of the node with the newest data as a new \
+                 cluster"
             );
             self.identity = joined;
         }
@@ -312,7 +313,12 @@ impl Formation {
         if let Some((name, own_value, peer_value)) =
             settings.into_iter().find(|(_, own_value, peer_value)| own_value != peer_value)
         {
-            return differs(name, own_value, peer_value, "start all nodes with the same value");
+            // The same value could be that of the founding, with which empty nodes may begin a second cluster.
+            let advice = match name {
+                "replicas" => "list all members in the settings of each node",
+                _ => "start all nodes with the same value",
+            };
+            return differs(name, own_value, peer_value, advice);
         }
         // An empty directory takes the origin of a cluster that has formed, and gets the data from its leader.
         let takes_ours = own.formed && peer.origin.is_none() && peer.founders.is_empty();

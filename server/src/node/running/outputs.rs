@@ -58,8 +58,8 @@ impl Running {
                 self.connect_to_members(base, effects);
                 if base.members.notice_removal(&self.replica) {
                     tracing::info!(
-                        "this node was removed from the cluster: stop it once the command that removed it has \
-                         succeeded"
+                        "this node is no member at this point of its log. Unless it is only catching up, it was \
+                         removed from the cluster: stop it once the command that removed it has succeeded"
                     );
                 }
                 base.metrics.lag.follow(self.replica.followers().map(|(node, _)| node));

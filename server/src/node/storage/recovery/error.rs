@@ -99,8 +99,9 @@ impl RecoveryError {
             }
             false => format!(
                 "if this cannot be repaired, keep the directory aside; if another node leads, start this one \
-                 with an empty directory, and run 'quorate admit {node}' once it has caught up; if no node \
-                 leads, restore a backup of the node with the newest data as a new cluster ('quorate-server restore')"
+                 with an empty directory and all members in its settings, and run 'quorate admit {node}' once it has \
+                 caught up; if no node leads, restore a backup of the node with the newest data as a new cluster \
+                 ('quorate-server restore')"
             ),
         };
         Self::Lost { error: Box::new(self), advice }
