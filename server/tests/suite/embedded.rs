@@ -49,6 +49,32 @@ impl Site {
     fn member(&self, id: u8) -> Builder {
         self.single(id).members([self.members()])
     }
+
+    /// A node that lists only itself.
+    fn alone(&self, id: u8) -> Builder {
+        self.single(id).members([format!("{id}={}", self.addresses.peer(id))])
+    }
+
+    /// Grows node 1 to a cluster of three, whose counter `count` is 1.
+    fn grow(&self) -> Vec<Node> {
+        let mut nodes = vec![ready(self.alone(1))];
+        let client = client(&nodes[0]);
+        client.increment("count", 1).wait().unwrap();
+        for id in [2, 3] {
+            nodes.push(self.alone(id).join(nodes[0].address()).start().unwrap());
+            let address = self.addresses.peer(id).to_string();
+            client.configure(ConfigurationChange::SetAddress { node: node(id), address }).wait().unwrap();
+            let promotion = ConfigurationChange::Promote { node: node(id) };
+            wait_for("the promotion", || client.configure(promotion.clone()).wait().ok());
+        }
+        nodes
+    }
+
+    /// Stops a node, and removes its data.
+    fn lose_directory(&self, id: u8, node: &Node) {
+        node.stop().wait().unwrap();
+        fs::remove_dir_all(self.data(id)).unwrap();
+    }
 }
 
 fn ready(builder: Builder) -> Node {
@@ -146,11 +172,10 @@ fn embedded_nodes_and_a_process_form_one_cluster_that_the_tools_back_up() {
 #[test]
 fn a_node_joins_and_is_ready_once_it_is_added() {
     let site = Site::new();
-    let own = |id: u8| site.single(id).members([format!("{id}={}", site.addresses.peer(id))]);
-    let first = ready(own(1));
-    let misled = own(3).join(site.addresses.client(9)).start().unwrap();
+    let first = ready(site.alone(1));
+    let misled = site.alone(3).join(site.addresses.client(9)).start().unwrap();
     wait_for_obstacle(&misled, "no node can be reached");
-    let second = own(2).join(first.address()).start().unwrap();
+    let second = site.alone(2).join(first.address()).start().unwrap();
     let added =
         ConfigurationChange::SetAddress { node: node(2), address: site.addresses.peer(2).to_string() };
     client(&first).configure(added).wait().unwrap();
@@ -171,6 +196,68 @@ fn a_member_that_has_lost_its_directory_is_ready_only_once_it_is_admitted() {
     wait_for_obstacle(&third, "run 'quorate admit 3'");
     wait_for("the admission", || client(&first).admit(node(3)).wait().ok());
     third.ready(PATIENCE).wait().unwrap();
+}
+
+/// Starts an empty node, and admits it through `member`.
+fn admitted(id: u8, builder: Builder, member: &Node) -> Node {
+    let empty = builder.start().unwrap();
+    wait_for_obstacle(&empty, &format!("run 'quorate admit {id}'"));
+    wait_for("the admission", || client(member).admit(node(id)).wait().ok());
+    empty.ready(PATIENCE).wait().unwrap();
+    empty
+}
+
+#[test]
+fn each_member_of_a_grown_cluster_replaces_its_directory() {
+    let Some(()) = alone() else { return };
+    let site = Site::new();
+    let mut nodes = site.grow();
+    let first_two = [1, 2].map(|id| format!("{id}={}", site.addresses.peer(id)));
+    let mut count = 1;
+    let mut replace = |nodes: &mut [Node], id: u8, builder| {
+        let index = usize::from(id) - 1;
+        site.lose_directory(id, &nodes[index]);
+        nodes[index] = admitted(id, builder, &nodes[(index + 1) % 3]);
+        count += 1;
+        assert_eq!(client(&nodes[index]).increment("count", 1).wait().unwrap(), count);
+    };
+    for id in 1..=3 {
+        replace(&mut nodes, id, site.member(id));
+    }
+    replace(&mut nodes, 1, site.single(1).members(first_two));
+    let joining = site.alone(2).join(nodes[0].address());
+    replace(&mut nodes, 2, joining);
+}
+
+#[test]
+fn a_founder_that_lists_only_itself_fails_as_a_second_cluster_until_it_is_repaired() {
+    let Some(()) = alone() else { return };
+    let site = Site::new();
+    let nodes = site.grow();
+    site.lose_directory(1, &nodes[0]);
+    let second = site.alone(1).http("127.0.0.1:0").start().unwrap();
+    let failure = wait_for("the failure", || second.failure());
+    assert!(failure.to_string().contains("list all members"), "{failure}");
+    assert_eq!(failure.kind(), ErrorKind::SecondCluster);
+    assert_eq!(second.ready(PATIENCE).wait().unwrap_err().kind(), ErrorKind::SecondCluster);
+
+    let (code, reason) = http::get(second.http_address().unwrap(), "/readyz");
+    assert_eq!((code, reason.trim()), (503, &*failure.to_string()));
+    let (_, metrics) = http::get(second.http_address().unwrap(), "/metrics");
+    assert!(metrics.contains("\nquorate_leader 0\n"), "it would silence the alert QuorateNoLeader");
+    let refused = client(&second).with_deadline(Duration::from_secs(1)).increment("count", 1).wait();
+    assert!(refused.as_ref().unwrap_err().to_string().contains(&failure.to_string()), "{refused:?}");
+    let all = [&second, &nodes[1], &nodes[2]].map(Node::address);
+    let of_all = Client::builder().servers(all).deadline(PATIENCE).connect().unwrap();
+    assert_eq!(of_all.increment("count", 1).wait().unwrap(), 2);
+
+    assert_eq!(second.ended().wait().unwrap_err().kind(), ErrorKind::SecondCluster);
+    assert_eq!(error_of(site.alone(1)).0, ErrorKind::SecondCluster);
+    let (kind, message) = error_of(site.member(1));
+    assert!(kind == ErrorKind::WrongDirectory && message.contains("move its files aside"), "{message}");
+    fs::rename(site.data(1), site.data(9)).unwrap();
+    let first = admitted(1, site.member(1), &nodes[1]);
+    assert_eq!(client(&first).increment("count", 1).wait().unwrap(), 3);
 }
 
 #[test]

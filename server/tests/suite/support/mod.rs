@@ -2,6 +2,7 @@
 
 pub(crate) mod faulty_disk;
 pub(crate) mod http;
+pub(crate) mod site;
 
 use std::collections::hash_map::RandomState;
 use std::fs::{self, File};
