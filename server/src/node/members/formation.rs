@@ -598,6 +598,76 @@ mod tests {
         assert_eq!(first.meet(&peer, true), Err(HelloRefusal::UnknownNode(node(4))));
     }
 
+    /// An empty node whose settings list these nodes.
+    fn listing(id: u8, nodes: &[u8], quorum: u8) -> Formation {
+        let quorums = Quorums::new(nodes.len() as u8, quorum).unwrap();
+        let identity = Identity { quorums, ..formation(id, 99).identity };
+        Formation::new(identity, nodes.iter().copied().map(node).collect(), format!("host:{id}"), 0)
+    }
+
+    #[test]
+    fn an_empty_node_takes_the_founders_and_their_quorums_whatever_it_lists() {
+        let settings: [(u8, &[u8], u8); 4] =
+            [(3, &[1, 2, 3], 3), (3, &[1, 2, 3, 4, 5], 3), (4, &[1, 2, 4], 2), (4, &[4, 5], 1)];
+        for (id, nodes, quorum) in settings {
+            let [mut first, ..] = formed(|id| formation(id, id.into()));
+            first.set_nodes((1..=5).map(node).collect());
+            let mut empty = listing(id, nodes, quorum);
+            assert_eq!(first.meet(&empty.introduction(), true), Ok(false));
+            assert_eq!(empty.meet(&first.introduction(), true), Ok(true));
+            let expected =
+                Identity { node: node(id), incarnation: Incarnation(99), ..first.identity.clone() };
+            assert_eq!(empty.identity, expected);
+        }
+    }
+
+    #[test]
+    fn the_nodes_of_a_new_cluster_must_agree_on_m_and_n() {
+        let others =
+            [(listing(2, &[1, 2, 3], 3), "quorum is"), (listing(2, &[1, 2, 3, 4], 2), "replicas is")];
+        for (mut other, words) in others {
+            let (mut new, mut stored) = (formation(1, 11), formation(1, 11));
+            for peer in [formation(2, 99), formation(3, 33)] {
+                stored.meet(&peer.introduction(), true).unwrap();
+            }
+            for first in [&mut new, &mut stored] {
+                let (of_first, of_other) = (first.introduction(), other.introduction());
+                for refusal in [first.meet(&of_other, true), other.meet(&of_first, true)] {
+                    assert!(refusal.unwrap_err().to_string().starts_with(words));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn both_sides_name_another_setting_of_an_empty_node_and_not_its_outdated_members() {
+        let changes: [(&str, fn(&mut Formation)); 3] = [
+            ("lease is", |empty| empty.lease_ms = 100),
+            ("durability is", |empty| empty.identity.durability = Durability::Os),
+            ("leadership is", |empty| empty.identity.leadership = Leadership::Elected),
+        ];
+        for (words, change) in changes {
+            for nodes in [[1, 3], [3, 4]] {
+                let [mut first, ..] = formed(|id| formation(id, id.into()));
+                let mut empty = listing(3, &nodes, 1);
+                change(&mut empty);
+                let (of_first, of_empty) = (first.introduction(), empty.introduction());
+                for refusal in [first.meet(&of_empty, true), empty.meet(&of_first, true)] {
+                    let refusal = refusal.unwrap_err().to_string();
+                    assert!(refusal.starts_with(words), "{refusal}");
+                }
+                assert!(!empty.is_formed());
+            }
+        }
+    }
+
+    #[test]
+    fn an_empty_node_joins_no_cluster_whose_id_does_not_fit_its_founders() {
+        let [first, ..] = formed(|id| formation(id, id.into()));
+        let peer = ReplicaIdentity { quorums: Quorums::new(3, 3).unwrap(), ..first.introduction() };
+        assert_eq!(listing(3, &[1, 3], 1).joined(&peer), None);
+    }
+
     #[test]
     fn a_node_that_has_dialled_itself_is_not_told_that_it_was_removed() {
         let mut first = formation(1, 11);

@@ -50,6 +50,8 @@ pub(super) struct Members {
     /// Whether this node is missing in the last configuration that is known to be committed. An uncommitted
     /// configuration does not count, because it may be truncated.
     is_removed_in_log: bool,
+    /// Whether this node is among the committed members. If not, it may be reading the log from before it was added.
+    is_listed: bool,
 }
 
 impl Members {
@@ -69,6 +71,7 @@ impl Members {
             comparisons: Comparisons::default(),
             addresses: settings.replica_addresses.clone(),
             is_removed_in_log: false,
+            is_listed: false,
         }
     }
 

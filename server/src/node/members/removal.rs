@@ -43,9 +43,13 @@ impl Members {
     pub(crate) fn notice_removal(&mut self, replica: &Replica) -> bool {
         let members = replica.members();
         let committed = members.configuration_at(members.changes_committed_through(replica.commit()));
-        let is_removed =
-            committed.is_some_and(|configuration| !configuration.nodes().contains(self.identity().node));
-        !std::mem::replace(&mut self.is_removed_in_log, is_removed) && is_removed
+        let own = self.identity().node;
+        let is_listed = match &committed {
+            Some(configuration) => configuration.nodes().contains(own),
+            None => self.identity().members.iter().any(|(founder, _)| *founder == own),
+        };
+        self.is_removed_in_log = committed.is_some() && !is_listed;
+        std::mem::replace(&mut self.is_listed, is_listed) && !is_listed
     }
 
     /// Whether this node is no member of the cluster, as far as it can tell.
