@@ -93,7 +93,7 @@ impl Marks {
         hash_disk(disk, replica.log.generation(), &mut own);
         node.reads.hash(&mut own);
         node.shelf.disks.values().for_each(|disk| disk.commit.hash(&mut own));
-        let towards = replica.settings.nodes.iter().zip(directories.towards);
+        let towards = node.all_nodes.iter().zip(directories.towards);
         let towards = towards.map(|(other, shelved)| hash_of((towards_node(replica, disk, other), shelved)));
         Self { own: own.finish(), towards: towards.collect() }
     }
@@ -111,7 +111,7 @@ impl Marks {
             let of = |disk: &Disk| (disk.hard_state.voted_for == Some(other), noted_admissions(disk, other));
             hash_of(node.shelf.disks.values().map(of).collect::<Vec<_>>())
         };
-        Self { own: own.finish(), towards: node.replica.settings.nodes.iter().map(towards).collect() }
+        Self { own: own.finish(), towards: node.all_nodes.iter().map(towards).collect() }
     }
 }
 

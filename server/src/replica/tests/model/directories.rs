@@ -64,15 +64,30 @@ impl Small {
         events
     }
 
-    /// Elects node 1, and then gives node 3 an empty directory. All messages arrive, and all disks sync.
+    /// Elects node 1, lets it make the first change of the model, and then gives the last node an empty directory. All
+    /// messages arrive, and all disks sync.
     pub(super) fn prepare(&self, mut state: State) -> State {
         let next = |state: &State| {
             let arrives =
                 |message: &Arc<Envelope>| Step::Arrives { message: message.clone(), loses_vote: false };
+            let settles = is_about_to_settle(&state.nodes[0].replica);
+            let settling = settles.then_some(Step::Happens { at: 0, event: Event::Settle });
             let syncing = state.nodes.iter().position(|node| !node.disk.submitted.is_empty());
-            state.sent.first().map(arrives).or(syncing.map(|at| Step::Happens { at, event: Event::Sync }))
+            state
+                .sent
+                .first()
+                .map(arrives)
+                .or(syncing.map(|at| Step::Happens { at, event: Event::Sync }))
+                .or(settling)
         };
-        for (at, event) in [(0, Event::Stand), (2, Event::Wipe { kept: Some(0) })] {
+        let election = (self.m > 1).then_some((0, Event::Stand));
+        let change = self.targets[0].map(|target| (0, Event::Configure { target }));
+        let kept = (self.most.returns > 0).then_some(0);
+        let wipe = (state.nodes.len() - 1, Event::Wipe { kept });
+        while let Some(due) = next(&state) {
+            state = self.next_state(&state, due).unwrap();
+        }
+        for (at, event) in election.into_iter().chain(change).chain([wipe]) {
             let mut step = Some(Step::Happens { at, event });
             while let Some(due) = step {
                 state = self.next_state(&state, due).unwrap();

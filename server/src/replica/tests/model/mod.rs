@@ -24,7 +24,8 @@
 //!   its log knows to be committed (none with prompt messages). The other nodes notice the restart at once.
 //! - **Admission** (R26, R27): a disk is replaced by an empty one, and its node returns as another
 //!   incarnation. Any earlier directory of a node may come back in the place of the present one
-//!   ([`directories`]). A leader may admit each directory whenever the core allows that.
+//!   ([`directories`]). A leader may admit each directory whenever the core allows that. An empty directory knows
+//!   only the founders, also if the members have changed since ([`outdated`]).
 //! - **Addresses** (R26): a hello for one node may reach another one ([`addresses`]).
 //! - **Changes of the configuration** (R27): a leader may append each configuration that the model names
 //!   ([`targets`]), whenever the core allows that.
@@ -111,6 +112,7 @@ mod facts;
 mod limits;
 mod network;
 mod node;
+mod outdated;
 mod rules;
 mod searches;
 mod still;

@@ -223,6 +223,8 @@ pub(super) struct Node {
     clock: Time,
     /// See [`Small::kind_of`].
     pub(super) kind: u64,
+    /// The nodes of the model. The replica may know fewer.
+    pub(super) all_nodes: NodeSet,
     pub(super) reads: Vec<Read>,
     pub(super) marks: Marks,
     pub(super) abstraction: AbstractNode,
@@ -253,6 +255,7 @@ impl Node {
             shelf: Shelf::default(),
             clock: LONG,
             kind,
+            all_nodes: settings.nodes,
             reads: Vec::new(),
             marks: Marks::default(),
             abstraction: AbstractNode::default(),
@@ -429,6 +432,11 @@ impl Node {
             None => self.shelf.disks.clear(),
         }
         self.replica.settings.incarnation = incarnation_of(self.id(), directory);
+        // An empty directory knows only the founders, whatever its settings list, and they need not include its node.
+        self.replica.settings.nodes = match directory {
+            0 => self.all_nodes,
+            _ => (1..=self.replica.settings.quorums.replicas()).map(super::super::node).collect(),
+        };
         self.restart(carried);
     }
 

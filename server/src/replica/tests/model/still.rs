@@ -130,8 +130,8 @@ impl AbstractNode {
             is_syncing: !disk.submitted.is_empty(),
             directories: Marks::of_directories(node),
             shelved_term: node.shelf.disks.values().map(|disk| disk.hard_state.term).min(),
-            members: replica.settings.nodes.iter().map(|node| members(replica, node)).collect(),
-            followers: replica.settings.nodes.iter().map(followed).collect(),
+            members: node.all_nodes.iter().map(|node| members(replica, node)).collect(),
+            followers: node.all_nodes.iter().map(followed).collect(),
             ..Self::default()
         };
         disk.submitted.iter().for_each(|operation| abstraction.add(operation, replica.log.generation()));
