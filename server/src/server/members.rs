@@ -10,7 +10,7 @@ use quorate_protocol::{ConfiguredMember, Index, NodeId, NodeSet};
 
 use super::ServerSettings;
 use crate::net::address::joined;
-use crate::node::State;
+use crate::node::{NodeSettings, State};
 
 /// Replaces the members in the settings by those that the replica has stored, if its cluster has formed.
 pub(super) fn adopt_stored_members(settings: &mut ServerSettings, state: &State) {
@@ -18,9 +18,15 @@ pub(super) fn adopt_stored_members(settings: &mut ServerSettings, state: &State)
     for (node, address) in &settings.peers {
         addresses.entry(*node).or_insert_with(|| address.clone());
     }
+    let members = take_stored_members(&mut settings.node, state);
+    warn_of_missing_addresses(settings, members);
+}
+
+/// The part of [`adopt_stored_members`] that the simulator runs, too. Returns the newest members.
+pub(crate) fn take_stored_members(settings: &mut NodeSettings, state: &State) -> NodeSet {
     let identity = &state.identity;
     if !identity.formed {
-        return warn_of_missing_addresses(settings, settings.node.nodes);
+        return settings.nodes;
     }
     let members = &state.recovered.members;
     let newest = members.configuration_at(Index::MAX);
@@ -39,10 +45,11 @@ pub(super) fn adopt_stored_members(settings: &mut ServerSettings, state: &State)
         .chain([identity.node])
         .collect();
     let named = configured.iter().filter(|member| !member.address.is_empty());
+    let addresses = &mut settings.replica_addresses;
     addresses.extend(named.map(|member| (member.node, member.address.clone())));
     addresses.retain(|node, _| nodes.contains(*node));
-    settings.node.nodes = nodes;
-    warn_of_missing_addresses(settings, newest.map_or(nodes, |configuration| configuration.nodes()));
+    settings.nodes = nodes;
+    newest.map_or(nodes, |configuration| configuration.nodes())
 }
 
 fn warn_of_missing_addresses(settings: &ServerSettings, members: NodeSet) {

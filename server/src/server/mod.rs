@@ -13,7 +13,7 @@ mod callers;
 mod extended_settings;
 mod joining;
 mod listeners;
-mod members;
+pub(crate) mod members;
 mod network;
 pub(crate) mod probe;
 pub(crate) mod shards;

@@ -1,7 +1,7 @@
 //! The runs in which all faults meet: they come and go, and then the cluster is [healed](super::healing).
 
 use super::mutants::MUTANTS;
-use super::{Cluster, applications, cluster, counts, healing, locks, plan, watchers};
+use super::{Cluster, applications, cluster, counts, growth, healing, locks, plan, watchers};
 use crate::sim::world::campaign::Campaign;
 use crate::sim::world::entrance::{self, Entrance};
 use crate::sim::world::machine::DISK_TIMEOUTS;
@@ -36,6 +36,7 @@ fn run(faulty: Moment) {
         (0..workload.clients.clients).for_each(|_| machine().spawn(applications::run()).detach());
         (0..workload.watchers).for_each(|_| machine().spawn(watchers::run()).detach());
         (0..workload.lockers).for_each(|_| machine().spawn(locks::run()).detach());
+        growth::grow().await;
         // Most clusters form in peace, as they would otherwise get little done.
         if !one_in(5) {
             healing::wait("a new cluster takes no write", |cluster| cluster.service.first_write.is_some())
@@ -49,6 +50,7 @@ fn run(faulty: Moment) {
             }
             cluster.start_clocks();
             cluster.begin_changes();
+            cluster.endanger_first_founder();
         });
         sleep(faulty).await;
         healing::heal().await;

@@ -25,7 +25,7 @@ use crate::sim::world::seed::{MILLISECOND, SECOND, among, below, count, now, one
 use crate::sim::world::tasks::{sleep, spawn};
 
 /// How long a node may take to answer this client.
-const TIMEOUT_MS: u32 = 1_000;
+pub(super) const TIMEOUT_MS: u32 = 1_000;
 
 /// The state of the client.
 #[derive(Default)]

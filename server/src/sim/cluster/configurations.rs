@@ -14,7 +14,7 @@ use quorate_protocol::{
 
 use super::host_of;
 use crate::sim::node::node_id;
-use crate::sim::world::machine::founder;
+use crate::sim::world::machine::{Listed, founder};
 use crate::sim::world::network::Host;
 
 /// The members of the cluster at one index of the log.
@@ -98,6 +98,11 @@ impl MemberSet {
     /// The hosts of the voting members, in ascending order.
     pub(super) fn hosts(&self) -> impl Iterator<Item = Host> {
         self.voters.keys().map(|node| host_of(*node))
+    }
+
+    /// The settings that describe these members.
+    pub(super) fn listed(&self) -> Listed {
+        Listed { nodes: self.voters.keys().copied().collect(), quorums: self.quorums }
     }
 
     /// How many of these nodes are voting members.

@@ -16,7 +16,7 @@ use super::{Cluster, Machine};
 use crate::disk::simulated::SimDisk;
 use crate::replica::{HardState, Replica};
 use crate::sim::world::faults::some_kept;
-use crate::sim::world::machine::founder;
+use crate::sim::world::machine::{Listed, founder};
 use crate::sim::world::network::{Host, network};
 use crate::sim::world::seed::{MILLISECOND, Moment, SECOND, below, count, now, one_of};
 
@@ -45,6 +45,7 @@ pub(super) struct Unused {
     promising: Option<HardState>,
     held: Option<(Term, Index)>,
     has_formed: bool,
+    listed: Listed,
     has_rotted: bool,
 }
 
@@ -85,6 +86,7 @@ impl Machine {
             promising: None,
             held: None,
             has_formed: false,
+            listed: self.listed,
             has_rotted: false,
         }
     }
@@ -100,6 +102,7 @@ impl Machine {
             promising: replace(&mut self.model.promising, next.promising),
             held: replace(&mut self.model.held, next.held),
             has_formed: replace(&mut self.has_formed, next.has_formed),
+            listed: replace(&mut self.listed, next.listed),
             has_rotted: replace(&mut self.model.has_rotted, next.has_rotted),
         };
         self.model.unused.push(last);
@@ -125,6 +128,9 @@ impl Cluster {
         };
         let incarnation = next.incarnation;
         member.use_directory(next);
+        if member.disk.images().names().next().is_none() {
+            self.draw_settings(host);
+        }
         count(happened);
         self.node_note(host, || format!("has another disk: {incarnation} ({happened:?})"));
     }

@@ -51,6 +51,9 @@ impl Cluster {
             Effect::Store { what: Stored::HardState(hard_state), .. } => {
                 self.machines[host].model.promising = Some(hard_state);
             }
+            Effect::Store { what: Stored::Identity(ref identity), is_durable: true, .. } => {
+                self.check_identity(host, identity);
+            }
             Effect::Store { what: Stored::Held(held), is_durable: true, .. } => self.held(host, held),
             Effect::Applied { index, ref bytes } => self.apply(host, index, bytes),
             Effect::Discard { .. } => self.restored(host),

@@ -45,7 +45,6 @@ use crate::disk::simulated::{Images, SimDisk};
 use crate::replica::{Membership, Replica};
 use crate::sim::process::DATA;
 use crate::sim::world::faults::some_kept;
-use crate::sim::world::machine::founder;
 use crate::sim::world::network::Host;
 use crate::sim::world::seed::{below, count};
 
@@ -262,7 +261,7 @@ impl Cluster {
     /// Whether the cluster survives if this node is harmed now.
     pub(super) fn bears_harm(&self, host: Host, is_replaced: bool) -> bool {
         let mut others = self.machines.iter().filter(|member| member.host != host);
-        let has_formed = others.all(|member| member.has_formed || member.incarnation != founder(member.host));
+        let has_formed = others.all(|member| member.has_formed || !self.is_founder(member));
         if !has_formed || !self.machines[host].has_formed || self.machines[host].needs_older_checkpoint() {
             return false;
         }

@@ -27,7 +27,7 @@ pub(super) async fn heal() {
         cluster.stop_changes();
         (0..cluster.machines.len()).for_each(|host| cluster.ask_and_depart(host));
         // A cluster that has not formed needs all its nodes.
-        let knows = |machine: &Machine| machine.has_formed || machine.model.harm.is_some();
+        let knows = |machine: &Machine| machine.has_formed || !cluster.is_founder(machine);
         cluster.machines.iter().all(knows).then(|| cluster.some_to_heal())
     });
     if let Some(first) = first {
@@ -149,8 +149,9 @@ impl Cluster {
         self.machines[host].replica().map_or(0, |replica| replica.applied())
     }
 
-    /// The longest time that healing may take. It is longer if nodes need longer to store their votes.
+    /// The longest time that healing may take. It is longer if nodes need longer to store their votes, or if an empty
+    /// node has to wait for callers.
     pub(super) fn liveness_bound(&self) -> Moment {
-        LIVENESS_BOUND + 100 * self.plan.disk.hard_state_sync
+        LIVENESS_BOUND + 100 * self.plan.disk.hard_state_sync + self.wait_for_callers()
     }
 }

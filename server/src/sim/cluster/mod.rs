@@ -12,7 +12,7 @@
 //!   its results: `calls`, `counters` and `service`.
 //! - The faults that need the oracle: `harm`, `checkpoints` and `directories` for disks that lose data, `returns` for a
 //!   leader that comes back, `repeats` for copies of requests, `departed` for clients that leave, `changes` of the
-//!   members, and an `older` release.
+//!   members, and an `older` release. `growth` adds members before the faults, and empty nodes get `outdated` settings.
 //! - `healing`: the end of the faults. `absence`, `few`: what must not cost a healed cluster its leader.
 //! - `load`: other plans, which check the service under a steady load.
 
@@ -37,6 +37,7 @@ mod divergence;
 mod effects;
 mod expiry;
 mod few;
+mod growth;
 mod harm;
 mod healing;
 mod holdings;
@@ -47,6 +48,7 @@ mod model;
 mod mutants;
 mod older;
 mod oracle;
+mod outdated;
 mod plan;
 mod repeats;
 mod requests;
@@ -64,7 +66,6 @@ use quorate_protocol::handshake::HelloRefusal;
 use quorate_protocol::{Index, NodeId};
 
 use super::world::faults::Fault;
-use super::world::machine::founder;
 use super::world::network::Host;
 use super::world::plan::Plan;
 use super::world::seed::{micros, note};
@@ -181,13 +182,12 @@ impl Cluster {
     }
 
     /// A node may not have noticed yet that the previous link is gone, may not know the other one as a member, or may
-    /// be called before it has joined.
+    /// be called before it has joined. A member refuses no settings of an empty node.
     fn check_hello_refusal(&self, host: Host, refusal: &HelloRefusal) {
         let machine = &self.machines[host];
         match refusal {
             HelloRefusal::NodeTaken { .. } | HelloRefusal::UnknownNode(_) => {}
-            HelloRefusal::OtherSettings(_) if !machine.has_formed && machine.incarnation != founder(host) => {
-            }
+            HelloRefusal::OtherSettings(_) if !machine.has_formed && !self.is_founder(machine) => {}
             _ => panic!("{machine} refuses another node: {refusal}"),
         }
     }

@@ -61,6 +61,8 @@ impl Cluster {
         assert!(found.applied <= self.oracle.last(), "{machine} starts with what nobody committed");
         self.promised(host, found.hard_state);
         self.check_log(host, opened);
+        // A cluster of one stores nothing when it forms.
+        self.machines[host].has_formed |= self.plan.spare_machines > 0 && opened.state.identity.formed;
         let model = &mut self.machines[host].model;
         *model = Model {
             held: found.held,

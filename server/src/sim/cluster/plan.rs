@@ -19,6 +19,9 @@ use crate::sim::world::seed::{MICROSECOND, MILLISECOND, Moment, SECOND, among, b
 const PAIRS: [(u8, u8); 12] =
     [(1, 1), (2, 1), (2, 2), (3, 1), (3, 2), (3, 3), (4, 2), (4, 3), (5, 2), (5, 3), (5, 4), (5, 5)];
 
+/// The m and n of the founding, and the number of machines to which the cluster grows.
+const GROWTHS: [(u8, u8, u8); 6] = [(1, 1, 3), (1, 1, 3), (1, 1, 4), (2, 2, 4), (3, 2, 5), (3, 3, 4)];
+
 /// The prefix of all keys except the counters and the lock.
 pub(super) const PREFIX: &[u8] = b"key ";
 
@@ -98,6 +101,9 @@ pub(super) fn draw() -> (Plan, Workload, Vec<Fault<Checks>>) {
     let (m, n) = one_of(&PAIRS);
     let mut plan = draw_world(Quorums::new(m, n).unwrap());
     let mut workload = Workload::draw(m.into());
+    if (m == 1 || workload.changes.is_some()) && one_in(2) {
+        return draw_grown();
+    }
     if one_in(7) {
         // Checkpoints then run short of memory, both when they are written and when they are loaded.
         plan.settings.memory_bytes_max = 12 << 10;
@@ -125,15 +131,33 @@ fn draw_focused((names, pairs): Focus) -> (Plan, Workload, Vec<Fault<Checks>>) {
     plan.disk = DiskPlan { hard_state_sync: 0, slow_in_1000: 0, ..plan.disk };
     let mut workload = Workload { changes: None, older: None, ..Workload::draw(m.into()) };
     workload.clients = ClientPlan { pause: 20 * MILLISECOND, writes_in_100: 70, ..workload.clients };
+    (plan, workload, faults_named(names))
+}
+
+/// A cluster that [grows](super::growth) before the faults begin, and then often loses disks.
+fn draw_grown() -> (Plan, Workload, Vec<Fault<Checks>>) {
+    let (m, n, machines) = one_of(&GROWTHS);
+    let mut plan = draw_world(Quorums::new(m, n).unwrap());
+    plan.spare_machines = machines - m;
+    plan.leadership = Leadership::Elected;
+    let mut workload = Workload::draw(machines.into());
+    workload.changes = Some(one_of(&[200, 600, 3000]) * MILLISECOND);
+    workload.older = None;
+    workload.steps = workload.steps.map(|steps| StepPlan { only_jumping: None, ..steps });
+    let of_disks = faults_named(&["empty disks", "empty disks", "earlier disks"]);
+    (plan, workload, [of_disks, Cluster::some_faults()].concat())
+}
+
+fn faults_named(names: &[&str]) -> Vec<Fault<Checks>> {
     let all = Cluster::all_faults();
-    let faults = names.iter().map(|wanted| *all.iter().find(|(name, _)| name == wanted).unwrap());
-    (plan, workload, faults.collect())
+    names.iter().map(|wanted| *all.iter().find(|(name, _)| name == wanted).unwrap()).collect()
 }
 
 fn draw_world(quorums: Quorums) -> Plan {
     let some_node = node_id(1 + below(quorums.replicas().into()) as u8);
     Plan {
         clusters: vec![quorums],
+        spare_machines: 0,
         leadership: if one_in(8) { Leadership::Configured(some_node) } else { Leadership::Elected },
         settings: draw_settings(),
         segment_bytes: one_of(&[16, 16, 32]) << 10,

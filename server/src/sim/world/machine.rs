@@ -5,7 +5,7 @@ use std::fmt::{self, Display, Write as _};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use quorate_protocol::{Durability, Incarnation, Member, NodeId, NodeSet, REPLICA_VERSION};
+use quorate_protocol::{Durability, Incarnation, Member, NodeId, NodeSet, Quorums, REPLICA_VERSION};
 
 use super::clock::WallClock;
 use super::drive::Drive;
@@ -24,6 +24,7 @@ use crate::event_loop::gathering::Gathering;
 use crate::log::{LogError, LogSettings};
 use crate::node::{ClientId, Node, NodeError, NodeSettings, RecoveryError};
 use crate::replica::{Replica, Time};
+use crate::server::members::take_stored_members;
 use crate::sim::effects::Effect;
 use crate::sim::node::node_id;
 use crate::sim::process::{self, Process};
@@ -47,6 +48,20 @@ pub(crate) fn founder(host: Host) -> Incarnation {
     Incarnation(host as u64 + 1)
 }
 
+/// The members and the n in the settings of a node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Listed {
+    pub(crate) nodes: NodeSet,
+    pub(crate) quorums: Quorums,
+}
+
+impl Listed {
+    pub(crate) fn with_majority(nodes: NodeSet) -> Self {
+        let replicas = nodes.len() as u8;
+        Self { nodes, quorums: Quorums::new(replicas, replicas / 2 + 1).unwrap() }
+    }
+}
+
 pub(crate) struct Machine<Model> {
     pub(crate) host: Host,
     pub(crate) cluster: ClusterNumber,
@@ -57,7 +72,8 @@ pub(crate) struct Machine<Model> {
     pub(crate) disk: SimDisk,
     pub(crate) incarnation: Incarnation,
     pub(crate) has_formed: bool,
-    /// What the next process gets: the protocol version of its release, and its memory limit.
+    /// What the next process gets: its members, the protocol version of its release, and its memory limit.
+    pub(crate) listed: Listed,
     pub(crate) version: u16,
     pub(crate) memory_bytes_max: u64,
     pub(crate) life: Option<Life>,
@@ -135,13 +151,19 @@ impl Life {
 impl<Model: Default> Machine<Model> {
     pub(super) fn all(plan: &Plan) -> Vec<Self> {
         let clusters = plan.cluster_numbers().zip(&plan.clusters);
-        let nodes =
-            clusters.flat_map(|(cluster, quorums)| (1..=quorums.replicas()).map(move |id| (cluster, id)));
+        let nodes = clusters.flat_map(|(cluster, quorums)| {
+            (1..=quorums.replicas() + plan.spare_machines).map(move |id| (cluster, id))
+        });
         nodes.map(|(cluster, id)| Self::new(plan, cluster, node_id(id))).collect()
     }
 
     fn new(plan: &Plan, cluster: ClusterNumber, id: NodeId) -> Self {
         let host = network(|network| network.add_host(cluster));
+        let quorums = plan.clusters[usize::from(cluster) - 1];
+        let listed = match id.get() <= quorums.replicas() {
+            true => Listed { nodes: (1..=quorums.replicas()).map(node_id).collect(), quorums },
+            false => Listed::with_majority((1..=id.get()).map(node_id).collect()),
+        };
         let machine = Self {
             host,
             cluster,
@@ -151,6 +173,7 @@ impl<Model: Default> Machine<Model> {
             disk: SimDisk::default(),
             incarnation: founder(host),
             has_formed: false,
+            listed,
             version: REPLICA_VERSION,
             memory_bytes_max: plan.settings.memory_bytes_max,
             life: None,
@@ -262,6 +285,7 @@ impl<S: Scenario> World<S> {
     fn open(&mut self, host: Host) -> Result<Process, RecoveryError> {
         let machine = &self.machines[host];
         let Machine { cluster, id, incarnation, memory_bytes_max, .. } = *machine;
+        let Listed { nodes, quorums } = machine.listed;
         let disk = machine.disk.clone();
         machine.drive.limit(&disk);
         if host.is_multiple_of(2) {
@@ -270,12 +294,11 @@ impl<S: Scenario> World<S> {
         let directory = DirectorySettings {
             cluster: "sim".into(),
             node: id,
-            quorums: self.plan.clusters[usize::from(cluster) - 1],
+            quorums,
             leadership: self.plan.leadership,
             durability: Durability::Fsync,
         };
-        let nodes: NodeSet = self.hosts(cluster).map(|host| self.machines[host].id).collect();
-        let settings = NodeSettings {
+        let mut settings = NodeSettings {
             nodes,
             replica_addresses: nodes
                 .iter()
@@ -292,6 +315,7 @@ impl<S: Scenario> World<S> {
             ..LogSettings::default()
         };
         let opened = process::open(&disk, &directory, incarnation, log, &settings)?;
+        take_stored_members(&mut settings, &opened.state);
         S::notice(self, host, Notice::Opened(&opened));
         let mut process = Process::new(&disk, opened, settings, self.plan.batch_bytes_max);
         if S::HAS_SHARDS {

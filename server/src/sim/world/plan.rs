@@ -15,6 +15,8 @@ use crate::node::NodeSettings;
 pub(crate) struct Plan {
     /// The m and n with which each cluster begins.
     pub(crate) clusters: Vec<Quorums>,
+    /// The machines of each cluster besides those of its founders. Their nodes wait until they are added.
+    pub(crate) spare_machines: u8,
     pub(crate) leadership: Leadership,
     /// The settings of all nodes, apart from their addresses.
     pub(crate) settings: NodeSettings,
@@ -37,6 +39,7 @@ impl Plan {
     pub(crate) fn new(clusters: Vec<Quorums>) -> Self {
         Self {
             clusters,
+            spare_machines: 0,
             leadership: Leadership::Elected,
             settings: NodeSettings::new(NodeSet::default()),
             segment_bytes: 256 << 10,
