@@ -27,7 +27,10 @@ pub enum DirectoryError {
         holder: String,
     },
     /// The directory was created with settings other than those of this start (R4).
-    #[error("{} was made with {differences}{}", path.display(), advice_on_other_settings(path, differences))]
+    #[error(
+        "{} was made with {differences}: start with the settings that it was made with, or use another directory",
+        path.display()
+    )]
     OtherSettings {
         /// The directory.
         path: PathBuf,
@@ -215,18 +218,6 @@ impl DirectoryError {
             | Self::VoteLost { .. } => DirectoryErrorKind::Damaged,
             Self::Io { .. } => DirectoryErrorKind::Failed,
         }
-    }
-}
-
-/// The old settings of a cluster of one are no remedy if its node belongs to a larger cluster.
-fn advice_on_other_settings(directory: &Path, differences: &str) -> &'static str {
-    if directory.join(super::SECOND_CLUSTER).exists() {
-        ", and has begun a second cluster: move its files aside, and start again with all members listed"
-    } else if differences.contains("replicas \"1\",") {
-        ": if a larger cluster has this node as a member, move the files aside. Otherwise start with the settings \
-         that it was made with, or use another directory"
-    } else {
-        ": start with the settings that it was made with, or use another directory"
     }
 }
 

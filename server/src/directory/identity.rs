@@ -337,7 +337,12 @@ impl Identity {
         // Other nodes may have formed the cluster with the members that this node has stored. A cluster of one is
         // what a start without any settings asks for, and could not be corrected afterwards.
         if !self.is_unused(disk, directory) || !self.members.is_empty() || settings.quorums.replicas() == 1 {
-            if self.origin.is_some() && !self.into_formed().formed {
+            let has_more_members = self.quorums.replicas() == 1 && settings.quorums.replicas() > 1;
+            if has_more_members && self.origin.is_none() {
+                // The old settings would go on with a second cluster.
+                differences +=
+                    " (if a larger cluster has this node as a member, move the files aside instead)";
+            } else if self.origin.is_some() && !self.into_formed().formed {
                 differences += ", by a restore that you can repeat with --in-place and the new settings";
             }
             return Err(DirectoryError::OtherSettings { path: directory.to_owned(), differences });

@@ -6,6 +6,7 @@ use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity, Welcome};
 use quorate_protocol::{CONFIGURATION_VERSION, Index, Member, NodeId, NodeSet, VERSION};
 
 use super::base::Base;
+use super::members::Contents;
 use super::{Caller, ClientId, Credentials, Effects, LinkState, Node, Phase};
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
@@ -64,10 +65,21 @@ impl Node {
         address: &str,
         effects: &mut impl Effects,
     ) -> Result<(), HelloRefusal> {
-        let Base { members, swept, .. } = &mut self.base;
+        let Base { members, access, storage, swept, .. } = &mut self.base;
         match &mut self.phase {
             Phase::Forming(_) => members.check_caller_while_forming(*swept, peer, address, effects)?,
-            Phase::Running(running) => members.check_caller(peer, &mut running.replica, effects)?,
+            Phase::Running(running) => {
+                let replica = &mut running.replica;
+                let has_nothing = storage.store.keys() == 0 && replica.applied() == replica.last();
+                let contents = match has_nothing {
+                    _ if access.exposes_users(replica.nodes().iter().chain([peer.node]).collect()) => {
+                        Contents::UsersWithoutTls
+                    }
+                    true => Contents::Nothing,
+                    false => Contents::Keys,
+                };
+                members.split_brain.check(members.formation.identity(), replica, contents, peer, effects)?;
+            }
         }
         self.meet(peer, effects)
     }

@@ -40,9 +40,11 @@ fn a_founder_without_its_directory_stops_says_why_and_is_repaired_as_it_advises(
     site.stop(1);
     site.tool("check data-1").expect(0, WHY);
     let today = site.listing(&[1, 2, 3], 2);
-    for corrected in [&today, &site.joining(2)] {
+    for (corrected, advice) in
+        [(&today, "move the files aside"), (&site.joining(2), "needs an empty directory")]
+    {
         site.start(1, corrected);
-        site.ended(1).expect(3, "has begun a second cluster: move its files aside");
+        site.ended(1).expect(3, advice);
     }
     fs::rename(site.path("data-1"), site.path("aside")).unwrap();
     site.start(1, &today);

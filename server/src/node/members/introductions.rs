@@ -51,16 +51,6 @@ impl Members {
         }
     }
 
-    /// Checks a replica that has connected to this running node, before the two [meet](Self::meet).
-    pub(crate) fn check_caller(
-        &mut self,
-        peer: &ReplicaIdentity,
-        replica: &mut Replica,
-        effects: &mut impl Effects,
-    ) -> Result<(), HelloRefusal> {
-        self.split_brain.check(self.formation.identity(), replica, peer, effects)
-    }
-
     /// Refuses a replica that has connected to this node, if its hello would make this node join. An empty
     /// directory joins only a cluster that has accepted its own connection: a hello may come from another
     /// cluster, by a wrong address, and that cluster refuses a rival of its member.

@@ -30,7 +30,7 @@ use clocks::Clocks;
 use divergence::Comparisons;
 use formation::Formation;
 use links::Links;
-pub(super) use split_brain::{SplitBrain, Stage};
+pub(super) use split_brain::{Contents, SplitBrain, Stage};
 
 #[cfg(test)]
 pub(crate) use divergence::Divergence;

@@ -1,13 +1,16 @@
 //! Notices that nodes of another cluster take this node for their member, so that two clusters run where one should.
 //!
-//! | this cluster | the caller | result |
-//! |---|---|---|
-//! | has taken over | is of the cluster that it has taken over from | a split brain is reported |
-//! | is new, and began empty | has a number that this cluster lacks | this node stops serving for good |
-//! | is older, began empty, and is one node | is of a cluster that one node with this number has founded | a split brain is reported |
+//! After a takeover, these are the old nodes. Both sides report it and go on, as the takeover may be a drill.
 //!
-//! The last two rows are nodes that have lost their directories, and whose settings lack the members that were added
-//! since. Only a new cluster stops: a takeover may be a drill, and an older cluster has data that its users rely on.
+//! Otherwise this cluster may have been formed by nodes that have lost their directories, and whose settings lack the
+//! members that were added since. That is possible if it began empty, its members have never changed, and it does not
+//! list the caller. But the caller may just have a wrong address, so this node counts the signs:
+//!
+//! - this cluster is new;
+//! - it has no keys;
+//! - it lists all founders of the caller's cluster.
+//!
+//! With two of them, the node stops serving for good. With one, both sides report a split brain.
 
 use std::collections::BTreeMap;
 
@@ -25,14 +28,23 @@ const GONE_AFTER: Time = Time::from_secs(10);
 /// How long a cluster is new. After a power cut, the machines that still have their data may take minutes to boot.
 const NEW_FOR: Time = Time::from_secs(600);
 
-/// What a call from another cluster can do to this node.
+/// The age of this node's cluster, unless the node has stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Stage {
     /// The node has started without entries, and its cluster formed at this time, or has not yet.
     New(Option<Time>),
     Established,
-    /// Another cluster has called while this one was new.
+    /// The node has begun a second cluster, and serves nothing.
     Stopped,
+}
+
+/// What this node would take from its clients if it stopped.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Contents {
+    Nothing,
+    Keys,
+    /// Any program can pose as a node, and none may lock the users out.
+    UsersWithoutTls,
 }
 
 /// Why a caller shows a split brain.
@@ -65,31 +77,30 @@ impl SplitBrain {
         split_brain
     }
 
-    /// Refuses a caller that shows a split brain, and stops this node if its cluster is new.
-    pub(super) fn check(
+    /// Refuses a caller that shows a split brain, and stops this node if it has begun a second cluster.
+    pub(crate) fn check(
         &mut self,
         own: &Identity,
         replica: &mut Replica,
+        contents: Contents,
         peer: &ReplicaIdentity,
         effects: &mut impl Effects,
     ) -> Result<(), HelloRefusal> {
-        let is_foreign = peer.formed && peer.stored.is_some_and(|cluster| Some(cluster) != own.cluster_id());
-        let is_as_founded = own.is_founder() && own.origin.is_none() && !replica.members().is_configured();
-        let is_unlisted = is_foreign && is_as_founded && !replica.nodes().contains(peer.node);
-        let has_same_founder =
-            own.members.len() == 1 && peer.founders.iter().map(|founder| founder.node).eq([own.node]);
-        let cause = match self.stage {
+        // An empty node must not join a second cluster, either.
+        if self.is_stopped() {
+            return Err(refusal_of_stopped(own.node));
+        }
+        let cause = match self.count_signs(own, replica, contents, peer) {
             _ if peer.stored.is_some_and(|cluster| self.predecessors.contains(&cluster)) => Cause::Takeover,
-            Stage::New(_) if is_unlisted => {
-                self.stop(replica, peer, effects);
-                return Err(refusal_of_stopped(own.node));
-            }
-            Stage::Stopped if is_foreign => return Err(refusal_of_stopped(own.node)),
-            Stage::Established if is_unlisted && has_same_founder => Cause::LostDirectory,
-            _ => {
+            0 => {
                 self.callers.retain(|_, caller| caller.address != peer.advertise);
                 return Ok(());
             }
+            2.. if contents != Contents::UsersWithoutTls => {
+                self.stop(replica, peer, effects);
+                return Err(refusal_of_stopped(own.node));
+            }
+            _ => Cause::LostDirectory,
         };
         let is_first = self.callers.is_empty();
         self.callers.insert(peer.node, Caller { cause, address: peer.advertise.clone(), called_at: None });
@@ -97,6 +108,24 @@ impl SplitBrain {
             tracing::error!("{}", problem.text);
         }
         Err(cause.refusal(own.node))
+    }
+
+    /// The number of signs that this node has begun a second cluster beside that of `peer`.
+    fn count_signs(
+        &self,
+        own: &Identity,
+        replica: &Replica,
+        contents: Contents,
+        peer: &ReplicaIdentity,
+    ) -> usize {
+        let is_foreign = peer.formed && peer.stored.is_some_and(|cluster| Some(cluster) != own.cluster_id());
+        let is_as_founded = own.is_founder() && own.origin.is_none() && !replica.members().is_configured();
+        if !is_foreign || !is_as_founded || replica.nodes().contains(peer.node) {
+            return 0;
+        }
+        let is_new = matches!(self.stage, Stage::New(_));
+        let lists_founders = peer.founders.iter().all(|founder| replica.nodes().contains(founder.node));
+        [is_new, contents == Contents::Nothing, lists_founders].into_iter().filter(|sign| *sign).count()
     }
 
     fn stop(&mut self, replica: &mut Replica, peer: &ReplicaIdentity, effects: &mut impl Effects) {
@@ -150,8 +179,8 @@ impl SplitBrain {
                  there: stop those nodes"
             ),
             Cause::LostDirectory => format!(
-                "this node runs as a cluster of its own, but the cluster at {addresses} has it as a member, and may \
-                 take writes, too. If this node has lost its data directory, stop it, move its new files aside, and \
+                "this node belongs to one cluster, but another at {addresses} has it as a member, too, and may \
+                 take writes. If this node has lost its data directory, stop it, move its new files aside, and \
                  list all members in its settings. Otherwise stop those nodes"
             ),
         };
@@ -167,7 +196,7 @@ impl Cause {
                  nodes, or node {node} if that was a drill"
             ),
             Self::LostDirectory => format!(
-                "node {node} runs as a cluster of its own, and takes writes. If it has lost its data directory, stop \
+                "node {node} belongs to another cluster, which takes writes. If it has lost its data directory, stop \
                  it, move its new files aside, and list all members in its settings"
             ),
         })

@@ -199,3 +199,17 @@ fn a_single_unprotected_node_has_users_but_then_does_not_grow() {
     let told = ask(&mut world, 1, ROOT, Operation::Configure(change)).refusal().to_string();
     assert!(told.contains("users would protect nothing"), "{told}");
 }
+
+#[test]
+fn a_program_that_poses_as_a_node_stops_no_new_cluster_with_users() {
+    let hello = World::grown(1, 3).machine(3).node.introduction();
+    for protection in [Protection::None, Protection::Tls] {
+        let mut world = World::listing(1, 1);
+        world.empty(1, &[1], 1);
+        world.run(&[1], 1);
+        protect(&mut world, 1, protection);
+        set_users(&mut world, ROOT, &[("root", ADMINISTER)]).receipt();
+        world.hello(1, &hello, "elsewhere:1").unwrap_err();
+        assert_eq!(world.machine(1).node.second_cluster().is_some(), protection == Protection::Tls);
+    }
+}

@@ -132,6 +132,47 @@ fn a_single_node_that_has_restarted_with_data_keeps_working_and_reports_the_othe
 }
 
 #[test]
+fn a_founder_that_has_restarted_without_keys_stops() {
+    let mut world = World::grown(1, 3);
+    world.empty(1, &[1], 1);
+    world.run(&[1], 1);
+    world.restart(1);
+    world.run(&[1, 2, 3], 3);
+    assert_stopped(&mut world, 1);
+}
+
+#[test]
+fn a_new_single_node_that_a_cluster_with_other_founders_calls_stops_only_without_keys() {
+    for has_keys in [false, true] {
+        let mut world = World::grown(3, 3);
+        world.empty(1, &[1], 1);
+        world.run(&[1], 1);
+        if has_keys {
+            world.ask(1, set("b", "1")).receipt();
+        }
+        world.call(3, 1).unwrap_err();
+        match has_keys {
+            true => assert_works(&mut world, 1),
+            false => assert_stopped(&mut world, 1),
+        }
+        assert_eq!(has_problem(&mut world, 1, ProblemKind::SplitBrain), has_keys);
+    }
+}
+
+#[test]
+fn an_empty_node_does_not_join_a_second_cluster_that_has_stopped() {
+    let mut world = World::grown(3, 5);
+    (1..=3).for_each(|id| world.empty(id, &[1, 2, 3], 2));
+    world.run(&[1, 2, 3], 30);
+    world.run(&[1, 2, 3, 4, 5], 3);
+    world.restart_on(1, &SimDisk::default(), Incarnation(999));
+    world.call(1, 2).unwrap_err();
+    assert!(!world.has_formed(1));
+    world.call(1, 4).unwrap();
+    assert_eq!(world.machine(1).node.introduction().stored, world.machine(4).node.introduction().stored);
+}
+
+#[test]
 fn a_cluster_is_new_for_ten_minutes() {
     let (mut new, mut older) = (with_second_cluster(), with_second_cluster());
     new.advance(NEW_FOR - Duration::from_secs(1));
