@@ -33,7 +33,7 @@ impl ShardWait {
         }
     }
 
-    pub(crate) fn why(self) -> &'static str {
+    pub(super) fn why(self) -> &'static str {
         match self {
             Self::Add => "its shard was not added yet: run 'quorate shards add', or 'repair' for a stand-in",
             Self::Repair => "its shard was restored from a backup: run 'quorate shards repair'",

@@ -25,9 +25,19 @@ pub struct ExtendedSettings {
     /// Whether every program that reaches the replica may use it. Otherwise it listens beyond loopback only if it
     /// demands TLS, and without users it serves only loopback and clients with a certificate.
     pub trusts_network: bool,
+    /// Whether the operator has set `shard`, perhaps to its default. It then overrides what the replica has learnt
+    /// when it joined its cluster.
+    pub(crate) is_shard_given: bool,
+    /// The same for `is_stand_in`.
+    pub(crate) is_stand_in_given: bool,
 }
 
 impl ExtendedSettings {
+    /// The shard's number, unless it was left at its default.
+    pub(super) fn given_shard(&self) -> Option<ShardId> {
+        (self.is_shard_given || self.shard != 1).then_some(self.shard)
+    }
+
     pub(super) fn protection(&self) -> Protection {
         Protection::of(self.server.tls.as_ref(), self.trusts_network)
     }
@@ -48,6 +58,8 @@ impl From<ServerSettings> for ExtendedSettings {
             shard: 1,
             is_stand_in: false,
             trusts_network: false,
+            is_shard_given: false,
+            is_stand_in_given: false,
         }
     }
 }

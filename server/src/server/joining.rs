@@ -16,9 +16,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future;
-use quorate_protocol::request::{Consistency, Operation};
+use quorate_protocol::health::ProblemKind;
+use quorate_protocol::reason::Reason;
+use quorate_protocol::request::Operation;
 use quorate_protocol::response::{Outcome, Refusal};
 use quorate_protocol::shard::{self, ShardId};
+use quorate_protocol::user::PROBE_TOKEN;
 use quorate_protocol::{Index, Members, NodeId};
 use smol::Timer;
 
@@ -26,13 +29,13 @@ use super::callers::Callers;
 use super::probe::{Probe, ProbeError, within};
 use super::{ExtendedSettings, Listeners, ServerError, ServerSettings};
 use crate::clock::Clock;
-use crate::directory::{self, DirectoryError, DirectorySettings, IDENTITY, Identity, JoinedCluster};
+use crate::directory::{self, DirectoryError, DirectorySettings, IDENTITY, Identity, JoinedCluster, SHARD};
 use crate::disk::Disk;
 use crate::event_loop::dial::{NAME_TIMEOUT, WarningLimiter};
 use crate::http::Inquiries;
 use crate::net::HELLO_TIMEOUT;
 use crate::net::reactor::Reactor;
-use crate::node::{CALLERS_FOLLOWED_AFTER, RecoveryError, ShardWait};
+use crate::node::{CALLERS_FOLLOWED_AFTER, RecoveryError};
 
 /// First and longest pause between two attempts to get the cluster's settings. The pause doubles each time.
 const RETRY_PAUSE_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
@@ -43,18 +46,8 @@ struct Answer {
     /// The cluster's name.
     cluster: String,
     members: Members,
-    shard: ClusterShard,
-}
-
-/// Which shard a cluster is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum ClusterShard {
-    /// The cluster serves no key until it is added as this shard.
-    Awaited(ShardId),
-    /// Its log says this number. A cluster without shards is shard 1.
-    Serving(ShardId),
-    /// It does not wait, and the number was not needed or not told.
-    Unknown,
+    /// The shard that the cluster waits to become.
+    awaited_shard: Option<ShardId>,
 }
 
 /// The settings in the data directory of a replica.
@@ -79,7 +72,9 @@ enum AskError {
     NoMembers(Refusal),
     #[error("the cluster is changing its members now")]
     Changing,
-    #[error("the cluster waits to become a shard, and its leader does not say which: {0}")]
+    #[error(
+        "the cluster waits to become a shard, and its leader does not say which ({0}): give its number with --shard"
+    )]
     NoShard(String),
 }
 
@@ -127,11 +122,18 @@ fn has_identity(disk: &dyn Disk, data: &Path) -> bool {
 
 /// Creates the data directory from a member's answer.
 async fn create_data_directory(extended: &ExtendedSettings, answer: Answer) -> Result<(), ServerError> {
-    let Answer { cluster, members, shard } = answer;
+    let Answer { cluster, members, awaited_shard } = answer;
     let settings = &extended.server;
-    let awaited_shard = shard_to_store(extended.shard, shard).map_err(|why| {
-        RecoveryError::from(DirectoryError::CannotJoin { path: settings.data.clone(), why })
-    })?;
+    if let Some((given, awaited)) = extended.given_shard().zip(awaited_shard)
+        && given != awaited
+    {
+        let why = format!(
+            "--shard is {given}, but that of the cluster is {awaited}: leave out --shard, or correct --join"
+        );
+        return Err(
+            RecoveryError::from(DirectoryError::CannotJoin { path: settings.data.clone(), why }).into()
+        );
+    }
     let node = settings.identity.node;
     tracing::info!(
         "node {node} joins the cluster \"{cluster}\", with the settings that node {} has sent",
@@ -153,19 +155,6 @@ async fn create_data_directory(extended: &ExtendedSettings, answer: Answer) -> R
     let create =
         move || directory::create_joined(&*disk, &data, &cluster, node, fresh, &members, awaited_shard);
     Ok(smol::unblock(create).await.map_err(RecoveryError::from)?)
-}
-
-/// The shard that a new replica has to remember. `given` is its setting, in which 1 is the default.
-fn shard_to_store(given: ShardId, cluster: ClusterShard) -> Result<Option<ShardId>, String> {
-    match cluster {
-        ClusterShard::Awaited(shard) | ClusterShard::Serving(shard) if given != 1 && given != shard => {
-            Err(format!(
-                "--shard is {given}, but that of the cluster is {shard}: leave out --shard, or correct --join"
-            ))
-        }
-        ClusterShard::Awaited(shard) => Ok(Some(shard)),
-        ClusterShard::Serving(_) | ClusterShard::Unknown => Ok(None),
-    }
 }
 
 /// Refuses a directory that was started as a cluster of its own, and still is one. The node would acknowledge writes
@@ -220,18 +209,31 @@ fn load_stored_settings(disk: &dyn Disk, data: &Path) -> Result<Stored, Director
     Ok(Stored { identity, addresses, joined, awaited_shard })
 }
 
-/// Makes the replica serve no key until its cluster is a shard. A number that the operator has set takes precedence,
-/// because that of the cluster can change until it is added.
+/// Makes the replica serve no key until its cluster is a shard. What the operator has set takes precedence, because
+/// the settings of the cluster can change until it is added.
 fn adopt_shard(settings: &mut ExtendedSettings, awaited: ShardId) {
-    if settings.shard == 1 {
-        settings.shard = awaited;
-        settings.is_stand_in |= awaited == 1;
-    } else if settings.shard != awaited {
-        tracing::warn!(
-            "--shard is {} here, but was {awaited} in the cluster when this node joined it: unless it was changed \
-             on all nodes, start this one without --shard",
-            settings.shard
-        );
+    let file = settings.server.data.join(SHARD);
+    let file = file.display();
+    match settings.given_shard() {
+        Some(given) if given != awaited => tracing::warn!(
+            "--shard is {given} here, but was {awaited} in the cluster when this node joined it: if it was changed on \
+             all nodes, delete {file}, and otherwise start this one without --shard"
+        ),
+        None if awaited != 1 => {
+            tracing::info!(
+                "this node takes --shard={awaited} from {file}: if its cluster is to be no shard after all, start it \
+                 with --shard=1"
+            );
+            settings.shard = awaited;
+        }
+        _ if awaited == 1 && !settings.is_stand_in_given => {
+            tracing::info!(
+                "this node takes --stand-in from {file}: if its cluster is to be no stand-in after all, start it with \
+                 --stand-in=false"
+            );
+            settings.is_stand_in = true;
+        }
+        _ => {}
     }
 }
 
@@ -327,7 +329,9 @@ async fn ask_at<T>(
     let found = found.map_err(|error| format!("the host name cannot be looked up: {error}"))?;
     let mut failures = Vec::new();
     for remote in found {
-        let asked = async { ask(Probe::connect(remote, settings.tls.as_ref(), HELLO_TIMEOUT).await?).await };
+        // A new node has no user. With this token, a cluster with users refuses it without an audit warning.
+        let connecting = Probe::connect_with_token(remote, settings.tls.as_ref(), HELLO_TIMEOUT, PROBE_TOKEN);
+        let asked = async { ask(connecting.await?).await };
         match asked.await {
             Ok(answer) => return Ok(answer),
             Err(error) => failures.push(format!("at {remote} {error}")),
@@ -338,36 +342,39 @@ async fn ask_at<T>(
 
 async fn ask_for_settings(settings: &ExtendedSettings, mut probe: Probe) -> Result<Answer, AskError> {
     let members = probe.ask(Operation::Members, members_of).await??;
-    let shard = ask_for_shard(settings, &mut probe).await?;
-    Ok(Answer { cluster: probe.welcome.cluster, members, shard })
+    let awaited_shard = ask_for_awaited_shard(settings, &mut probe).await?;
+    Ok(Answer { cluster: probe.welcome.cluster, members, awaited_shard })
 }
 
-/// Only a cluster that waits must tell its number. Any other may have users, and this replica has no token.
-async fn ask_for_shard(settings: &ExtendedSettings, probe: &mut Probe) -> Result<ClusterShard, AskError> {
-    // Every member answers this, even without a leader, and also for a stand-in of shard 1.
-    let read = Operation::Get { consistency: Consistency::Local, key: b"shard" };
-    let is_wait = |outcome: Outcome<'_>| matches!(outcome, Outcome::Refused(Refusal::NotReady(why)) if why == ShardWait::Add.why());
-    if probe.ask(read, is_wait).await? {
-        let shard = ask_for_number(&settings.server, probe).await.map_err(AskError::NoShard)?;
-        return Ok(ClusterShard::Awaited(shard));
-    }
-    // Without a leader, a member may not have applied the entry that has made its cluster a shard.
-    if settings.shard == 1 || probe.welcome.leader.is_none() {
-        return Ok(ClusterShard::Unknown);
-    }
-    Ok(ask_for_number(&settings.server, probe).await.map_or(ClusterShard::Unknown, ClusterShard::Serving))
-}
-
-/// Asks a member for the number of its shard, or else the leader that it names.
-async fn ask_for_number(settings: &ServerSettings, probe: &mut Probe) -> Result<ShardId, String> {
-    let report = match probe.ask_shard(shard::Request::Report).await {
-        Err(ProbeError::Refused(Refusal::NotLeader { leader: Some(leader) })) => {
-            let ask = async |mut probe: Probe| Ok(probe.ask_shard(shard::Request::Report).await?);
-            ask_at(settings, &leader.address, ask).await
+/// Asks a member which shard its cluster waits to become. Only a cluster that waits needs its leader for that.
+async fn ask_for_awaited_shard(
+    settings: &ExtendedSettings,
+    probe: &mut Probe,
+) -> Result<Option<ShardId>, AskError> {
+    let waits = match probe.ask_health().await {
+        // A new shard gets its users only when it is added.
+        Err(ProbeError::Refused(refusal))
+            if matches!(refusal.reason(), Reason::Unauthenticated | Reason::Unsupported) =>
+        {
+            return Ok(None);
         }
-        answer => answer.map_err(|error| error.to_string()),
+        health => health?.problem(ProblemKind::ShardWaits).is_some(),
     };
-    Ok(report?.shard)
+    let report = match probe.ask_shard(shard::Request::Report).await {
+        Err(ProbeError::Refused(Refusal::NotLeader { leader: Some(leader) })) if waits => {
+            let ask = async |mut probe: Probe| Ok(probe.ask_shard(shard::Request::Report).await?);
+            match Box::pin(ask_at(&settings.server, &leader.address, ask)).await {
+                Ok(report) => report,
+                Err(why) => return settings.given_shard().map(Some).ok_or(AskError::NoShard(why)),
+            }
+        }
+        // A member reports a wait only while it knows a leader, as this one has done before and after the question.
+        Err(ProbeError::Refused(Refusal::NotLeader { .. })) if !waits && probe.welcome.leader.is_some() => {
+            return Ok(None);
+        }
+        report => report?,
+    };
+    Ok((report.state.is_none() && (waits || report.shard != 1)).then_some(report.shard))
 }
 
 /// The members in this answer, if a node can join them now.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use async_net::TcpStream;
 use futures_lite::{AsyncReadExt, AsyncWriteExt, future};
 use quorate_protocol::handshake::{Hello, HelloRefusal, Reply, Role, Welcome};
+use quorate_protocol::health::Health;
 use quorate_protocol::request::{Consistency, Operation, Request, Token};
 use quorate_protocol::response::{Outcome, Refusal, Response};
 use quorate_protocol::{extension, frame, parse, shard, user};
@@ -59,10 +60,20 @@ impl Probe {
         tls: Option<&TlsSettings>,
         patience: Duration,
     ) -> Result<Self, ProbeError> {
+        Self::connect_with_token(remote, tls, patience, "").await
+    }
+
+    /// Like [`connect`](Self::connect), with an access token unless that is empty.
+    pub(super) async fn connect_with_token(
+        remote: SocketAddr,
+        tls: Option<&TlsSettings>,
+        patience: Duration,
+        token: &str,
+    ) -> Result<Self, ProbeError> {
         let greeting = async {
-            match Connection::greet(remote, tls).await {
+            match Connection::greet(remote, tls, token).await {
                 Err(ProbeError::Tls(TlsError::NotTls)) if tls.is_some_and(|tls| tls.is_optional) => {
-                    Connection::greet(remote, None).await
+                    Connection::greet(remote, None, token).await
                 }
                 other => other,
             }
@@ -86,11 +97,32 @@ impl Probe {
 
     /// Sends a request that a shard answers with a report.
     pub(super) async fn ask_shard(&mut self, request: shard::Request) -> Result<shard::Report, ProbeError> {
-        let request = extension::Request::new(extension::Operation::Shard(request));
+        let report = |outcome: extension::Outcome<'_>| match outcome {
+            extension::Outcome::Shard(shard::Answer::Report(report)) => Some(*report),
+            _ => None,
+        };
+        self.ask_extension(extension::Operation::Shard(request), report).await
+    }
+
+    pub(super) async fn ask_health(&mut self) -> Result<Health, ProbeError> {
+        let health = |outcome: extension::Outcome<'_>| match outcome {
+            extension::Outcome::Health(health) => Some(health),
+            _ => None,
+        };
+        self.ask_extension(extension::Operation::Health, health).await
+    }
+
+    /// `take` returns none for an outcome that does not fit the operation.
+    async fn ask_extension<T>(
+        &mut self,
+        operation: extension::Operation<'_>,
+        take: impl FnOnce(extension::Outcome<'_>) -> Option<T>,
+    ) -> Result<T, ProbeError> {
+        let request = extension::Request::new(operation);
         let asking = self.connection.exchange(|out| frame::encode(&request, out));
         let answer = within(self.patience, asking).await.ok_or(ProbeError::Deadline)??;
-        match (parse(&answer).map(|response: extension::Response<'_>| response.outcome), parse(&answer)) {
-            (Ok(extension::Outcome::Shard(shard::Answer::Report(report))), _) => Ok(*report),
+        match (parse::<extension::Response<'_>>(&answer), parse(&answer)) {
+            (Ok(response), _) => take(response.outcome).ok_or(ProbeError::Malformed),
             (_, Ok(Response { outcome: Outcome::Refused(refusal), .. })) => Err(ProbeError::Refused(refusal)),
             _ => Err(ProbeError::Malformed),
         }
@@ -134,12 +166,16 @@ struct Connection {
 }
 
 impl Connection {
-    async fn greet(remote: SocketAddr, tls: Option<&TlsSettings>) -> Result<(Self, Welcome), ProbeError> {
+    async fn greet(
+        remote: SocketAddr,
+        tls: Option<&TlsSettings>,
+        token: &str,
+    ) -> Result<(Self, Welcome), ProbeError> {
         let socket = address::connect(remote).await?;
         socket.set_nodelay(true)?;
         let session = tls.map(TlsSettings::connect).transpose()?;
         let mut connection = Self { socket, session, received: Vec::new() };
-        let hello = Hello { cluster: "", authentication: &[], role: Role::Client };
+        let hello = Hello { cluster: "", authentication: token.as_bytes(), role: Role::Client };
         match parse(&connection.exchange(|out| hello.encode(out)).await?) {
             Ok(Reply::Welcome(welcome)) => Ok((connection, welcome)),
             Ok(Reply::Refused(refusal)) => Err(ProbeError::Unwelcome(refusal)),

@@ -149,20 +149,20 @@ struct ClusterSettings {
     #[arg(long, value_enum, value_name = "HOW", env = "QUORATE_DURABILITY", default_value = "fsync")]
     durability: DurabilityName,
     /// The number of the shard that these nodes are to be, from 1 to 4095. With 2 or more, they serve no key until
-    /// 'quorate shards add' has added them
-    #[arg(long, value_name = "NUMBER", env = "QUORATE_SHARD", default_value = "1")]
-    shard: Number<ShardId>,
+    /// 'quorate shards add' has added them [default: 1, or with --join the cluster's]
+    #[arg(long, value_name = "NUMBER", env = "QUORATE_SHARD")]
+    shard: Option<Number<ShardId>>,
     /// These empty nodes replace a lost shard. Even as shard 1, they serve no key before 'quorate shards repair'
+    /// [default: false, or with --join the cluster's]
     #[arg(
         long,
         action = ArgAction::Set,
         env = "QUORATE_STAND_IN",
         num_args = 0..=1,
         default_missing_value = "true",
-        default_value = "false",
         value_name = "BOOL"
     )]
-    stand_in: bool,
+    stand_in: Option<bool>,
     /// The cluster's name. Nodes and clients of another cluster are refused
     #[arg(long, value_name = "NAME", env = "QUORATE_CLUSTER", default_value = CLUSTER)]
     cluster: String,
@@ -307,7 +307,8 @@ pub(crate) struct Plan {
     /// See [`server::ExtendedSettings`].
     pub(crate) unfinished_bytes_max: usize,
     pub(crate) shard: ShardId,
-    pub(crate) is_stand_in: bool,
+    pub(crate) is_shard_given: bool,
+    pub(crate) is_stand_in: Option<bool>,
     pub(crate) trusts_network: bool,
     /// The address at which to listen for clients.
     pub(crate) listen: String,
@@ -384,13 +385,15 @@ impl Settings {
         let unfinished =
             self.machine.unfinished_mib.map(|mib| positive("unfinished-mib", mib)).transpose()?;
         let unfinished_bytes_max = unfinished.map_or(memory.fit(UNFINISHED_BYTES_MAX), Number::as_buffer);
-        let Number(shard @ 1..=SHARD_MAX) = self.cluster.shard else {
-            return wrong(format!("--shard is {}: use a number from 1 to {SHARD_MAX}", self.cluster.shard));
-        };
+        let shard = self.cluster.shard.map_or(1, |Number(shard)| shard);
+        if !(1..=SHARD_MAX).contains(&shard) {
+            return wrong(format!("--shard is {shard}: use a number from 1 to {SHARD_MAX}"));
+        }
         Ok(Plan {
             server,
             unfinished_bytes_max,
             shard,
+            is_shard_given: self.cluster.shard.is_some(),
             is_stand_in: self.cluster.stand_in,
             trusts_network: self.tls.trust_network,
             listen: self.replica.listen,

@@ -97,9 +97,19 @@ impl Plan {
     }
 
     pub(crate) fn into_parts(self) -> (ExtendedSettings, Addresses) {
-        let Self { server, unfinished_bytes_max, shard, is_stand_in, trusts_network, .. } = self;
+        let Self { server, unfinished_bytes_max, shard, is_shard_given, is_stand_in, trusts_network, .. } =
+            self;
         let addresses = Addresses { clients: self.listen, peers: self.peer_address, http: self.http };
-        (ExtendedSettings { server, unfinished_bytes_max, shard, is_stand_in, trusts_network }, addresses)
+        let settings = ExtendedSettings {
+            server,
+            unfinished_bytes_max,
+            shard,
+            is_stand_in: is_stand_in.unwrap_or(false),
+            trusts_network,
+            is_shard_given,
+            is_stand_in_given: is_stand_in.is_some(),
+        };
+        (settings, addresses)
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use quorate_client::shard::Slots;
 use quorate_client::{Client, ConfigurationChange, ProblemKind};
 use quorate_protocol::request::{Consistency, Operation};
-use quorate_protocol::user::{Right, User, key_of};
+use quorate_protocol::user::{RESERVED, Right, User, key_of};
 use smol::block_on;
 
 use crate::support::http::get;
@@ -193,22 +193,12 @@ fn start_member(directory: &Path, addresses: &Addresses, id: u8, more: &[&str]) 
 fn a_node_that_joins_before_the_shard_is_added_waits_like_the_others_also_after_a_restart() {
     for (flags, shard) in [(&["--shard", "2"][..], 2), (&["--stand-in"], 1)] {
         let (directory, addresses) = (tempfile::tempdir().unwrap(), Addresses::take());
-        let start = |id, more: &[&str]| start_member(directory.path(), &addresses, id, more);
-        let join = |id: u8, member, more: &[&str]| {
-            let (peer, member) = (addresses.peer(id).to_string(), addresses.client(member).to_string());
-            start(id, &[&["--listen-peers", &peer, "--join", &member], more].concat())
-        };
-        let _first = start(1, &[flags, &["--replica", &format!("1={}", addresses.peer(1))]].concat());
-        let client = Client::connect([addresses.client(1).to_string()]).unwrap().with_deadline(PATIENCE);
-        let change = |change: ConfigurationChange| {
-            wait_for("the members change", || block_on(client.configure(change.clone())).ok());
-        };
+        let join = |id, member, more: &[&str]| join_member(directory.path(), &addresses, id, member, more);
+        let (_first, client) = found(directory.path(), &addresses, flags);
         let add = |id| {
-            change(ConfigurationChange::SetAddress {
-                node: node(id),
-                address: addresses.peer(id).to_string(),
-            });
-            change(ConfigurationChange::Promote { node: node(id) });
+            add_learner(&client, &addresses, id);
+            let promote = ConfigurationChange::Promote { node: node(id) };
+            wait_for("the node votes", || block_on(client.configure(promote.clone())).ok());
         };
         let _second = join(2, 1, &[]);
         add(2);
@@ -231,4 +221,92 @@ fn a_node_that_joins_before_the_shard_is_added_waits_like_the_others_also_after_
             block_on(one.client().shards().add([addresses.client(3).to_string()])).unwrap();
         }
     }
+}
+
+/// Starts a node that joins through the node `member`.
+fn join_member(directory: &Path, addresses: &Addresses, id: u8, member: u8, more: &[&str]) -> Server {
+    let (peer, member) = (addresses.peer(id).to_string(), addresses.client(member).to_string());
+    start_member(directory, addresses, id, &[&["--listen-peers", &peer, "--join", &member], more].concat())
+}
+
+/// Starts node 1 as a cluster that others can join. Returns once it leads.
+fn found(directory: &Path, addresses: &Addresses, more: &[&str]) -> (Server, Client) {
+    let own = format!("1={}", addresses.peer(1));
+    let server = start_member(directory, addresses, 1, &[more, &["--replica", &own]].concat());
+    let client = Client::connect([addresses.client(1).to_string()]).unwrap().with_deadline(PATIENCE);
+    block_on(client.get(RESERVED)).unwrap();
+    (server, client)
+}
+
+fn add_learner(client: &Client, addresses: &Addresses, id: u8) {
+    let change = ConfigurationChange::SetAddress { node: node(id), address: addresses.peer(id).to_string() };
+    wait_for("the members change", || block_on(client.configure(change.clone())).ok());
+}
+
+#[test]
+fn a_setting_ends_the_wait_that_a_node_has_learnt_when_it_joined() {
+    for (flag, undone) in [("--shard=2", "--shard=1"), ("--stand-in", "--stand-in=false")] {
+        let (directory, addresses) = (tempfile::tempdir().unwrap(), Addresses::take());
+        let directory = directory.path();
+        let (first, client) = found(directory, &addresses, &[flag]);
+        let second = join_member(directory, &addresses, 2, 1, &[]);
+        add_learner(&client, &addresses, 2);
+        second.wait_logged("this node serves no key");
+        let log = second.log();
+        assert!(log.contains("node-2/shard") && log.contains(undone), "{log}");
+        drop((first, second));
+
+        let _first = found(directory, &addresses, &[]);
+        let _second = join_member(directory, &addresses, 2, 1, &[undone]);
+        let promote = ConfigurationChange::Promote { node: node(2) };
+        wait_for("node 2 leads", || {
+            _ = block_on(client.configure(promote.clone()));
+            _ = block_on(client.hand_over(Some(node(2))));
+            block_on(client.status(false)).ok().filter(|status| status.view().node == node(2))
+        });
+        block_on(client.set("a", "1")).unwrap();
+    }
+}
+
+#[test]
+fn a_node_that_cannot_reach_the_leader_joins_a_waiting_cluster_with_the_given_number() {
+    let (directory, addresses) = (tempfile::tempdir().unwrap(), Addresses::take());
+    let (directory, unused) = (directory.path(), addresses.client(9).to_string());
+    let (_first, client) = found(directory, &addresses, &["--shard", "2", "--advertise", &unused]);
+    let second = join_member(directory, &addresses, 2, 1, &[]);
+    add_learner(&client, &addresses, 2);
+    second.wait_logged("this node serves no key");
+    join_member(directory, &addresses, 3, 2, &["--shard", "2"]).wait_logged("node 3 joins the cluster");
+    join_member(directory, &addresses, 4, 2, &[]).wait_logged("give its number with --shard");
+}
+
+#[test]
+fn a_node_joins_an_ordinary_cluster_without_reaching_its_leader_or_reading_a_key() {
+    let (directory, addresses) = (tempfile::tempdir().unwrap(), Addresses::take());
+    let (directory, unused) = (directory.path(), addresses.client(9).to_string());
+    let (_first, client) = found(directory, &addresses, &["--advertise", &unused]);
+    block_on(client.set("shard", vec![0; 100 << 10])).unwrap();
+    let _second = join_member(directory, &addresses, 2, 1, &[]);
+    add_learner(&client, &addresses, 2);
+    join_member(directory, &addresses, 3, 2, &[]).wait_logged("node 3 joins the cluster");
+}
+
+#[test]
+fn a_node_joins_a_cluster_with_users_without_a_warning_in_its_audit_log() {
+    let (directory, addresses) = (tempfile::tempdir().unwrap(), Addresses::take());
+    let directory = directory.path();
+    let (first, _) = found(directory, &addresses, &["--trust-network"]);
+    let token = format!("root.{}", "0".repeat(43));
+    let user =
+        User { tokens: vec![*blake3::hash(token.as_bytes()).as_bytes()], rights: vec![Right::Administer] };
+    let root = Client::builder().servers([addresses.client(1).to_string()]).token(token).deadline(PATIENCE);
+    block_on(root.connect().unwrap().set(key_of("root"), user.to_value())).unwrap();
+    join_member(directory, &addresses, 2, 1, &["--trust-network"]).wait_logged("node 2 joins the cluster");
+    // The log keeps its order, so an earlier warning would be there before this one.
+    let stranger = Client::connect([addresses.client(1).to_string()]).unwrap().with_deadline(PATIENCE);
+    block_on(stranger.set("a", "1")).unwrap_err();
+    first.wait_logged("refused a request");
+    let log = first.log();
+    let mut refusals = log.lines().filter(|line| line.contains("refused a request"));
+    assert!(refusals.all(|line| line.contains("open-session") || line.contains("write")), "{log}");
 }

@@ -130,18 +130,6 @@ fn a_record_of_the_joined_cluster_that_the_disk_cannot_read_keeps_no_replica_fro
 }
 
 #[test]
-fn a_new_replica_stores_only_an_awaited_shard_and_refuses_a_number_that_differs() {
-    for given in [1, 2] {
-        assert_eq!(shard_to_store(given, ClusterShard::Awaited(2)), Ok(Some(2)));
-        assert_eq!(shard_to_store(given, ClusterShard::Serving(2)), Ok(None));
-        assert_eq!(shard_to_store(given, ClusterShard::Unknown), Ok(None));
-    }
-    for cluster in [ClusterShard::Awaited(1), ClusterShard::Awaited(2), ClusterShard::Serving(1)] {
-        assert!(shard_to_store(3, cluster).unwrap_err().starts_with("--shard is 3, but"));
-    }
-}
-
-#[test]
 fn a_damaged_record_of_the_shard_keeps_no_replica_from_starting() {
     let (directory, _) = joined(NodeId::MAX, Duration::ZERO);
     std::fs::write(directory.path().join("shard"), [0; 21]).unwrap();
