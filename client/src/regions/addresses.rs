@@ -5,6 +5,11 @@
 //!
 //! An address that was never seen to be a member's stays, since it may be that of a load balancer or a gateway, and the
 //! only one that works from other sites. If it is merely outdated, it does no harm: links insist on the cluster's id.
+//!
+//! A list without any member's address does not follow the members. Behind NAT, their addresses may lead other sites to
+//! their own nodes. A region that is down would then seem to be replaced, or to run.
+
+use std::net::{IpAddr, SocketAddr};
 
 use quorate_protocol::limits::REPLICAS_MAX;
 use quorate_protocol::reason::Reason;
@@ -14,12 +19,16 @@ use crate::model::error::Error;
 /// The addresses to list for a region whose members advertise `present`, and have advertised `former` before.
 pub(crate) fn to_list(listed: &[String], former: &[String], present: &[String]) -> Vec<String> {
     let has_left = |address: &String| former.contains(address) && !present.contains(address);
-    // Nodes need not advertise anything, and a region needs an address.
-    if present.is_empty() {
+    let is_followed = listed.iter().any(|address| former.contains(address) || present.contains(address));
+    let has_loopback = listed.iter().any(|address| is_loopback(address));
+    let is_usable = |address: &&String| !is_unspecified(address) && (has_loopback || !is_loopback(address));
+    let usable: Vec<_> = present.iter().filter(is_usable).collect();
+    // A region needs an address.
+    if !is_followed || usable.is_empty() {
         return listed.into();
     }
     let mut addresses: Vec<_> = listed.iter().filter(|address| !has_left(address)).cloned().collect();
-    for address in present {
+    for address in usable {
         if !addresses.contains(address) {
             addresses.push(address.clone());
         }
@@ -31,6 +40,19 @@ pub(crate) fn to_list(listed: &[String], former: &[String], present: &[String]) 
         addresses.remove(other);
     }
     addresses
+}
+
+/// A single node may advertise `0.0.0.0`, which leads each machine to itself.
+fn is_unspecified(address: &str) -> bool {
+    ip_of(address).is_some_and(|ip| ip.is_unspecified())
+}
+
+fn is_loopback(address: &str) -> bool {
+    address.starts_with("localhost:") || ip_of(address).is_some_and(|ip| ip.is_loopback())
+}
+
+fn ip_of(address: &str) -> Option<IpAddr> {
+    address.parse().ok().map(|address: SocketAddr| address.ip().to_canonical())
 }
 
 /// What to do if a region does not answer at its listed addresses, although it runs.
@@ -82,13 +104,42 @@ mod tests {
 
     #[test]
     fn an_address_that_no_member_has_had_stays_first() {
-        assert_eq!(listed("x", "", "ab"), "xab");
+        assert_eq!(listed("xa", "", "ab"), "xab");
         assert_eq!(listed("xab", "ab", "bc"), "xbc");
+    }
+
+    #[test]
+    fn a_list_without_any_members_address_stays_as_it_is() {
+        assert_eq!(listed("x", "", "ab"), "x");
+        assert_eq!(listed("xy", "ab", "bc"), "xy");
+    }
+
+    #[test]
+    fn the_list_follows_replacements_between_which_the_replicator_restarts() {
+        let last =
+            ["bcd", "cde", "def"].iter().fold("abc".into(), |list: String, now| listed(&list, "", now));
+        assert_eq!(last, "abcdef");
+    }
+
+    #[test]
+    fn an_address_that_leads_each_machine_to_itself_is_not_added() {
+        let is_added = |member: &str, new: &str| {
+            to_list(&[member.into()], &[], &[member.into(), new.into()]).contains(&new.into())
+        };
+        for unspecified in ["0.0.0.0:7401", "[::]:7401"] {
+            assert!(!is_added("us-1:7401", unspecified) && !is_added("127.0.0.1:7411", unspecified));
+            let listed = ["us-1:7401".to_owned()];
+            assert_eq!(to_list(&listed, &listed, &[unspecified.into()]), listed);
+        }
+        for loopback in ["127.0.0.2:7401", "[::1]:7401", "[::ffff:127.0.0.1]:7401", "localhost:7401"] {
+            assert!(!is_added("us-1:7401", loopback) && is_added("127.0.0.1:7411", loopback));
+        }
+        assert!(is_added("us-1:7401", "10.0.0.2:7401"));
     }
 
     #[test]
     fn the_list_is_never_empty_or_too_long() {
         assert_eq!(listed("a", "a", ""), "a");
-        assert_eq!(listed("xyz", "", "abcdefghijklmn"), "xabcdefghijklmn");
+        assert_eq!(listed("xyza", "", "abcdefghijklmn"), "xabcdefghijklmn");
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_protocol::extension::Timestamp;
 use quorate_protocol::region::{Occupant, Position, REGIONS_MAX, Report, Roster, Stage, State, Step};
 
-use super::ClusterIndex;
+use super::{ClusterIndex, if_replaced};
 use crate::model::error::Error;
 
 /// The name and the addresses of the cluster at one index.
@@ -21,8 +21,9 @@ pub struct Plan {
     pub drain: Option<Drain>,
     /// The writes that are given up if the leaving region cannot send them.
     pub loss: Option<Loss>,
-    /// Whether the writes in `loss` are given up because the leaving region has not answered.
-    pub(crate) is_unanswered: bool,
+    /// If the writes in `loss` are given up because the leaving region has not answered: each remaining region, and the
+    /// last change of the leaving one that it had merged.
+    pub(crate) unanswered: Option<Vec<(ClusterIndex, Position)>>,
     /// The steps that change the rosters.
     pub steps: Vec<(ClusterIndex, Step)>,
     /// The regions that copy from all others.
@@ -102,10 +103,7 @@ fn assign_seats(roster: &mut Roster, clusters: &[Named], reports: &[Report]) -> 
     // The clusters include all regions. So if one is missing, its addresses lead to another cluster by now.
     let has_answered = |cluster| reports.iter().any(|report| report.cluster.0 == cluster);
     if let Some((_, absent)) = roster.regions().find(|(_, region)| !has_answered(region.cluster)) {
-        let name = &absent.name;
-        return refuse(format!(
-            "another cluster is in the place of {name}: run 'quorate regions remove {name}'"
-        ));
+        return refuse(if_replaced(&absent.name));
     }
     let mut occupants = Vec::new();
     for (at, ((name, addresses), report)) in clusters.iter().zip(reports).enumerate() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_protocol::health::ProblemKind;
 use quorate_protocol::reason::Reason;
-use quorate_protocol::region::{Occupant, Report, Roster, Stage, State, Step, Survey};
+use quorate_protocol::region::{Occupant, Position, Report, Roster, Stage, State, Step, Survey};
 
 use super::ClusterIndex;
 use super::addresses::explained;
@@ -64,7 +64,8 @@ impl<'a> Removal<'a> {
                 LastWrites::Drained(drain) => plan.drain = Some(drain),
                 LastWrites::Lost(loss) => {
                     plan.loss = Some(loss);
-                    plan.is_unanswered = self.reports[self.leaving].is_err();
+                    plan.unanswered =
+                        self.reports[self.leaving].is_err().then(|| self.positions_of(occupant));
                 }
                 LastWrites::NeverJoined => {}
             }
@@ -141,6 +142,13 @@ impl<'a> Removal<'a> {
     /// The other regions that have answered.
     fn remaining(&self) -> Vec<ClusterIndex> {
         (0..self.clusters.len()).filter(|at| *at != self.leaving && self.state_at(*at).is_some()).collect()
+    }
+
+    /// The last change of a region that each remaining one has merged.
+    fn positions_of(&self, region: Occupant) -> Vec<(ClusterIndex, Position)> {
+        let merged =
+            |at| self.state_at(at).and_then(|state| state.peer(region)).map_or(0, |peer| peer.merged);
+        self.remaining().into_iter().map(|at| (at, merged(at))).collect()
     }
 
     fn is_copying(&self, at: ClusterIndex) -> bool {

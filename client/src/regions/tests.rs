@@ -300,3 +300,10 @@ fn a_member_whose_clock_is_far_ahead_counts_only_if_too_few_others_answer() {
         assert!(!stored.is_superseded);
     }
 }
+
+#[test]
+fn an_addition_advises_force_for_a_region_in_whose_place_another_cluster_answers() {
+    let Answer::Report(report) = reported(0, roster(), Peer::default()) else { unreachable!() };
+    let refusal = Plan::to_add(&[("name".into(), Vec::new())], &[report], None).unwrap_err().to_string();
+    assert!(refusal.contains("regions remove name --force"), "{refusal}");
+}

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use futures_lite::future::zip;
 use quorate_protocol::ClusterId;
 use quorate_protocol::handshake::HelloRefusal::{TooManyConnections, WrongRole};
-use quorate_protocol::region::{Conditions, LAG_MS_MAX, Occupant, Region, Report, Roster, Step, Survey};
+use quorate_protocol::region::{Conditions, Occupant, Position, Region, Report, Roster, Step, Survey};
 
 use super::network::Clients;
 use super::{Regions, no_region};
 use crate::api::shards::{Depth, survey};
 use crate::cluster::link::{ConnectError, ask_for_welcome};
 use crate::regions::{
-    self, Named, Plan, explained, if_moved, merged, not_removed, refuse, room, seat_of, state,
+    self, ClusterIndex, Named, Plan, explained, if_moved, merged, not_removed, refuse, room, seat_of, state,
 };
 use crate::runtime::{self, Timer};
 use crate::shards::join_all;
@@ -136,11 +136,11 @@ impl<'a> Change<'a> {
             nodes.chunks(1).map(|node| regions.sign_of_life(seats[leaving].1, node)).collect();
         let (plan, signs) = zip(planned, join_all(knocks)).await;
         let change = Self { plan: plan?, regions, network };
-        if change.plan.is_unanswered {
+        if let Some(positions) = &change.plan.unanswered {
             if let Some(sign) = signs.into_iter().flatten().next() {
                 return Err(not_removed(name, sign));
             }
-            if change.has_sent_since(seats[leaving].0, began).await {
+            if change.has_sent_since(seats[leaving].0, began, positions).await {
                 return refuse(format!(
                     "{name} does not answer, but still sends changes: {}; to give it up, stop its nodes first",
                     if_moved(name)
@@ -150,19 +150,25 @@ impl<'a> Change<'a> {
         Ok(change)
     }
 
-    /// Whether a region has sent a page to any remaining one since `began`. It runs then, wherever that is.
-    async fn has_sent_since(&self, region: Occupant, began: Instant) -> bool {
-        let lag = self.plan.loss.and_then(|loss| loss.within);
-        if lag.is_some_and(|lag| lag <= Duration::from_millis(LAG_MS_MAX)) {
-            Timer::after(LISTENING.saturating_sub(runtime::elapsed(began))).await;
-        }
+    /// Whether a region has sent a page to any remaining one since `began`, when they were at `positions`. It runs
+    /// then, wherever that is.
+    async fn has_sent_since(
+        &self,
+        region: Occupant,
+        began: Instant,
+        positions: &[(ClusterIndex, Position)],
+    ) -> bool {
+        Timer::after(LISTENING.saturating_sub(runtime::elapsed(began))).await;
         let waited = runtime::elapsed(began);
-        let lag = async |at| {
+        let has_received = async |(at, position)| {
             let report = regions::report(&self.network, at, regions::PATIENCE).await.ok()?;
-            state(&report)?.peer(region)?.lag_ms(report.now).map(Duration::from_millis)
+            let peer = state(&report)?.peer(region)?;
+            // An idle region's pages move only the lag, and those of a backlog only the position.
+            let has_caught_up =
+                peer.lag_ms(report.now).is_some_and(|lag| Duration::from_millis(lag) < waited);
+            Some(has_caught_up || peer.merged > position)
         };
-        let lags = join_all(self.plan.steps.iter().map(|(at, _)| lag(*at)).collect()).await;
-        lags.into_iter().flatten().any(|lag| lag < waited)
+        join_all(positions.iter().copied().map(has_received).collect()).await.contains(&Some(true))
     }
 
     /// Carries out the plan.
@@ -210,7 +216,7 @@ impl Regions {
         clusters: &mut Vec<Named>,
         met: &mut Vec<ReachedCluster>,
     ) -> Result<Option<Roster>, Error> {
-        let mut rest = Vec::<(_, Named, Result<ReachedCluster, Error>)>::new();
+        let mut rest = Vec::<(Occupant, Result<ReachedCluster, Error>)>::new();
         loop {
             let all = homes.iter().chain(&*met).chain(rest.iter().flat_map(|(.., meeting)| meeting));
             let Some(roster) = merged(all.map(|cluster| &cluster.report))? else { return Ok(None) };
@@ -219,15 +225,16 @@ impl Regions {
                     && rest.iter().all(|(listed_seat, ..)| listed_seat != seat)
             });
             let Some((seat, region)) = unasked else {
-                for (_, named, meeting) in rest.into_iter().filter(|(seat, ..)| roster.has(*seat)) {
-                    clusters.push(named);
-                    met.push(meeting?);
+                // A region's own roster may have newer addresses than those at which it was met.
+                for (seat, meeting) in rest {
+                    if let Some((_, region)) = roster.regions().find(|(listed, _)| *listed == seat) {
+                        clusters.push((region.name.clone(), region.addresses.clone()));
+                        met.push(meeting?);
+                    }
                 }
                 return Ok(Some(roster));
             };
-            let named = (region.name.clone(), region.addresses.clone());
-            let answer = self.meet_listed(region, homes).await;
-            rest.push((seat, named, answer));
+            rest.push((seat, self.meet_listed(region, homes).await));
         }
     }
 }
