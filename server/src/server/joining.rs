@@ -10,6 +10,7 @@
 //! The replica is no member yet. It connects to the members, which refuse it until the cluster is told to add
 //! it.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
@@ -98,9 +99,10 @@ pub(super) async fn complete(
             reactor: reactor.clone(),
             tls: settings.tls.clone(),
         };
+        let has_met_member = Cell::new(false);
         // These futures are large, and unboxed, every node would copy them on its stack.
-        let asked = Box::pin(ask_until_answered(&extended, &address, inquiries));
-        let answer = future::or(asked, Box::pin(ask_callers(&extended, callers))).await;
+        let asked = Box::pin(ask_until_answered(&extended, &address, &has_met_member, inquiries));
+        let answer = future::or(asked, Box::pin(ask_callers(&extended, callers, &has_met_member))).await;
         inquiries.set_join_problem(None);
         create_data_directory(&extended, answer).await?;
     }
@@ -280,12 +282,20 @@ fn adopt_lease(settings: &mut ServerSettings, joined: Duration) {
 
 /// Asks for the settings at `address` until there is an answer. Logs each new reason for a failure at once,
 /// and the same reason again only rarely.
-async fn ask_until_answered(settings: &ExtendedSettings, address: &str, inquiries: &Inquiries) -> Answer {
+async fn ask_until_answered(
+    settings: &ExtendedSettings,
+    address: &str,
+    has_met_member: &Cell<bool>,
+    inquiries: &Inquiries,
+) -> Answer {
     let clock = Clock::start();
     let mut warnings = WarningLimiter::default();
     let mut pause = RETRY_PAUSE_RANGE.0;
     loop {
-        let asked = ask_at(&settings.server, address, async |probe| ask_for_settings(settings, probe).await);
+        let asked = ask_at(&settings.server, address, async |probe: Probe| {
+            has_met_member.set(has_met_member.get() || probe.welcome.cluster_id.is_some());
+            ask_for_settings(settings, probe).await
+        });
         let reason = match asked.await {
             Ok(answer) => return answer,
             Err(reason) => reason,
@@ -300,13 +310,17 @@ async fn ask_until_answered(settings: &ExtendedSettings, address: &str, inquirie
     }
 }
 
-/// Asks the members that call this replica for the settings, once the address in `--join` has had its time.
-async fn ask_callers(settings: &ExtendedSettings, callers: Callers) -> Answer {
+/// Asks the members that call this replica for the settings, once the address in `--join` has had its time. A caller may
+/// be of another cluster, so it counts only if no member has ever answered at that address.
+async fn ask_callers(settings: &ExtendedSettings, callers: Callers, has_met_member: &Cell<bool>) -> Answer {
     Timer::after(CALLERS_FOLLOWED_AFTER).await;
     loop {
         let address = callers.next().await;
         let asked = ask_at(&settings.server, &address, async |probe| ask_for_settings(settings, probe).await);
-        if let Ok(answer) = asked.await {
+        if let Ok(answer) = asked.await
+            && !has_met_member.get()
+            && answer.members.configuration.member(callers.node).is_some()
+        {
             tracing::warn!(
                 "--join has led to no member, so this node has asked {address}, which has called it"
             );

@@ -208,6 +208,7 @@ fn a_program_that_poses_as_a_node_stops_no_new_cluster_with_users() {
         world.empty(1, &[1], 1);
         world.run(&[1], 1);
         protect(&mut world, 1, protection);
+        connect(&mut world, 1, ROOT, &token("root"));
         set_users(&mut world, ROOT, &[("root", ADMINISTER)]).receipt();
         world.hello(1, &hello, "elsewhere:1").unwrap_err();
         assert_eq!(world.machine(1).node.second_cluster().is_some(), protection == Protection::Tls);
