@@ -641,7 +641,8 @@ mod tests {
 
     #[test]
     fn both_sides_name_another_setting_of_an_empty_node_and_not_its_outdated_members() {
-        let changes: [(&str, fn(&mut Formation)); 3] = [
+        type Change = fn(&mut Formation);
+        let changes: [(&str, Change); 3] = [
             ("lease is", |empty| empty.lease_ms = 100),
             ("durability is", |empty| empty.identity.durability = Durability::Os),
             ("leadership is", |empty| empty.identity.leadership = Leadership::Elected),
