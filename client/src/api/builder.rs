@@ -11,7 +11,7 @@ use crate::api::address;
 use crate::api::client::Core;
 use crate::cluster::shared::Shared;
 use crate::model::credentials::{AccessToken, Certificates, TlsFiles, TlsSource};
-use crate::model::settings::{Settings, UsersDemand, WhenFull};
+use crate::model::settings::{Settings, WhenFull};
 use crate::runtime;
 use crate::{Client, Consistency, Driver, Error, ReadFrom, SessionToken};
 
@@ -137,8 +137,7 @@ impl Builder {
     }
 
     pub(super) fn demand_users(mut self) -> Self {
-        let has_token = self.settings.token.is_some();
-        self.settings.users_demand = if has_token { UsersDemand::Required } else { UsersDemand::Preferred };
+        self.settings.demands_users = self.settings.token.is_some();
         self
     }
 

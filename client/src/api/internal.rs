@@ -12,8 +12,7 @@ use quorate_tls::Owner;
 
 pub use super::address::{all_checked as checked_addresses, checked as checked_address};
 pub use super::choice::{
-    Heritage, demand_users, has_outside_addresses, is_replaced, is_same_cluster, reaches_other_cluster,
-    with_token,
+    Heritage, demand_users, has_chosen_users, has_outside_addresses, is_replaced, is_same_cluster, with_token,
 };
 use super::client::of_older_server;
 pub use super::deletion::Deletion;

@@ -21,7 +21,7 @@ use crate::cluster::{redial, silence, trace};
 use crate::model::error::{Error, LinkError};
 use crate::model::lock;
 use crate::model::reply::{Answer, NodeStatus};
-use crate::model::settings::{Settings, UsersDemand};
+use crate::model::settings::Settings;
 use crate::runtime::{self, Timer};
 
 /// The time limit of a probe, which checks whether a server that the client avoids is available again. It is
@@ -333,7 +333,7 @@ impl Shared {
     /// too many connections, asks all other servers.
     async fn ask_for_nodes(self: &Arc<Self>) {
         // An answer would bind the client to a cluster whose users it has not checked.
-        if self.settings.users_demand == UsersDemand::Required && self.cluster().0.is_none() {
+        if self.settings.demands_users && self.cluster().0.is_none() {
             return;
         }
         let addresses = lock(&self.servers).route.servers_to_ask_for_nodes();
@@ -422,10 +422,14 @@ impl Shared {
         lock(&self.servers).route.foreign_servers()
     }
 
-    /// Returns the links to the [outside servers](Route::outside_servers), and the clusters that have answered there.
-    pub(crate) fn outside_servers(self: &Arc<Self>) -> Vec<(Arc<Link>, Option<ClusterId>)> {
-        let outside = self.with_route(|route| route.outside_servers());
-        outside.into_iter().map(|(index, cluster)| (self.link_at(index), cluster)).collect()
+    /// See [`Route::outside_servers`].
+    pub(crate) fn outside_servers(&self) -> Vec<(Arc<str>, Option<ClusterId>)> {
+        lock(&self.servers).route.outside_servers()
+    }
+
+    /// See [`Route::choice`].
+    pub(crate) fn choice(&self) -> Option<Fitness> {
+        lock(&self.servers).route.choice()
     }
 
     /// See [`Route::is_replaced`].
@@ -523,13 +527,18 @@ struct RouteListener {
 
 impl link::Listener for RouteListener {
     fn may_find_better_cluster(&self, welcome: &Welcome, fitness: Fitness) -> bool {
-        let demand = self.shared.settings.demand_for_users();
-        let ask = |route: &mut Route, index| route.may_find_better_cluster(index, welcome, fitness, demand);
+        let demands_users = self.shared.settings.demands_users;
+        let ask =
+            |route: &mut Route, index| route.may_find_better_cluster(index, welcome, fitness, demands_users);
         self.shared.update_server(&self.link, ask) == Some(true)
     }
 
-    fn on_fitness(&self, fitness: Fitness) {
-        self.shared.update_server(&self.link, |route, index| route.note_fitness(index, fitness));
+    fn on_unfitness(&self, cluster: Option<ClusterId>, fitness: Fitness) {
+        self.shared.update_server(&self.link, |route, index| route.note_unfitness(index, cluster, fitness));
+    }
+
+    fn on_choice(&self, fitness: Fitness) {
+        self.shared.with_route(|route| route.note_choice(fitness));
     }
 
     fn on_welcome(&self, welcome: &Welcome) -> Result<(), ConnectError> {

@@ -18,8 +18,8 @@ pub(crate) struct Settings {
     pub(crate) is_replaceable: bool,
     /// The access token that the client sends to each server to identify its user; none if it has no user.
     pub(crate) token: Option<AccessToken>,
-    /// The least [demand](Self::demand_for_users) for a cluster with users.
-    pub(crate) users_demand: UsersDemand,
+    /// Whether the client takes a cluster without users only when all its addresses have answered. It needs a token.
+    pub(crate) demands_users: bool,
     /// The certificates for connections with TLS. `None`: nothing is encrypted.
     pub(crate) tls: Option<Arc<TlsFiles>>,
     pub(crate) in_flight_max: usize,
@@ -46,7 +46,7 @@ impl Default for Settings {
             cluster_id: None,
             is_replaceable: false,
             token: None,
-            users_demand: UsersDemand::None,
+            demands_users: false,
             tls: None,
             in_flight_max: 4096,
             when_full: WhenFull::default(),
@@ -58,24 +58,6 @@ impl Default for Settings {
             read_from: ReadFrom::default(),
         }
     }
-}
-
-impl Settings {
-    /// A token shows that the client is meant for a cluster with users.
-    pub(crate) fn demand_for_users(&self) -> UsersDemand {
-        self.users_demand.max(if self.token.is_some() { UsersDemand::Preferred } else { UsersDemand::None })
-    }
-}
-
-/// When a client that has further addresses takes a cluster without users. It never does while it knows of one with users.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum UsersDemand {
-    /// At once.
-    None,
-    /// When it has tried the other addresses.
-    Preferred,
-    /// When the other addresses have answered.
-    Required,
 }
 
 /// Which replica answers a read that any replica may answer.

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use futures_lite::future;
 use quorate_protocol::handshake::{HelloRefusal, Welcome};
 use quorate_protocol::response::{Outcome, Refusal, Response};
-use quorate_protocol::{extension, frame, limits, parse};
+use quorate_protocol::{ClusterId, extension, frame, limits, parse};
 
 use super::fitness::{Fitness, find_fitness};
 use super::handshake::{ConnectError, Connected, Connector};
@@ -53,8 +53,11 @@ pub(crate) trait Listener {
     /// Whether the client could still find a better cluster than that of this server, if that has this fitness.
     fn may_find_better_cluster(&self, welcome: &Welcome, fitness: Fitness) -> bool;
 
-    /// Called with the fitness of a server's cluster. If the client passes it over, [`on_loss`](Self::on_loss) comes first.
-    fn on_fitness(&self, fitness: Fitness);
+    /// Called when the client has passed over a server of this cluster, after [`on_loss`](Self::on_loss).
+    fn on_unfitness(&self, cluster: Option<ClusterId>, fitness: Fitness);
+
+    /// Called when the client has chosen a cluster although it had other addresses, after its welcome.
+    fn on_choice(&self, fitness: Fitness);
 
     /// Called when a server has accepted the client. An error means that the client does not accept the
     /// server.
@@ -115,13 +118,14 @@ pub(crate) async fn drive(
             let may_find_better = |connected: &Connected, fitness| {
                 listener.may_find_better_cluster(&connected.welcome, fitness)
             };
-            if let Some(fitness) = find_fitness(&mut connected, &link.settings, may_find_better).await? {
-                if may_find_better(&connected, fitness) {
-                    return Err(ConnectError::Unfit(fitness));
-                }
-                listener.on_fitness(fitness);
+            let fitness = find_fitness(&mut connected, &link.settings, may_find_better).await?;
+            if let Some(fitness) = fitness
+                && may_find_better(&connected, fitness)
+            {
+                return Err(ConnectError::Unfit(connected.welcome.cluster_id, fitness));
             }
             listener.on_welcome(&connected.welcome)?;
+            fitness.inspect(|fitness| listener.on_choice(*fitness));
             Ok(connected)
         };
         // Waiting calls must time out during the handshake, too, so that they can try other servers.
@@ -158,8 +162,8 @@ pub(crate) async fn drive(
                     listener.on_too_many_connections();
                 }
                 listener.on_loss(permanent_error(&link, &error));
-                if let ConnectError::Unfit(fitness) = error {
-                    listener.on_fitness(fitness);
+                if let ConnectError::Unfit(cluster, fitness) = error {
+                    listener.on_unfitness(cluster, fitness);
                 }
                 has_answered.store(!matches!(error, ConnectError::Io(_)), Ordering::Relaxed);
                 link.note_connect_failure(&error, backoff.next_pause());

@@ -15,12 +15,12 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use quorate_protocol::handshake::{Hello, HelloRefusal, Reply, Role, Welcome};
-use quorate_protocol::{VERSION, frame, limits, parse};
+use quorate_protocol::{ClusterId, VERSION, frame, limits, parse};
 use quorate_tls::TlsError;
 use thiserror::Error;
 
 use super::tls::TlsChannel;
-use super::{Fitness, Link, Service};
+use super::{Fitness, Link};
 use crate::cluster::deadline;
 use crate::model::error::NOT_ENCRYPTED;
 use crate::model::lock;
@@ -48,11 +48,11 @@ pub(crate) enum ConnectError {
     NotQuorate,
     #[error("the node has joined no cluster yet, so it may not belong to that of this client")]
     Unformed,
-    #[error("{}", match .0.service {
-        Service::Serves => "its cluster accepts any token, and another of the addresses may lead to the right one",
+    #[error("{}", match .1 {
+        Fitness::AcceptsAny => "its cluster accepts any token, and another of the addresses may lead to the right one",
         _ => "its cluster serves no key to this client now",
     })]
-    Unfit(Fitness),
+    Unfit(Option<ClusterId>, Fitness),
     /// The address has accepted the connection, but no answer came. Another program listens there, or the
     /// server hangs.
     #[error("a program listens at this address, but no Quorate server has answered")]

@@ -40,7 +40,7 @@ use crate::model::settings::Settings;
 use crate::runtime;
 
 pub(crate) use connection::{Listener, drive};
-pub(crate) use fitness::{Fitness, Service};
+pub(crate) use fitness::Fitness;
 pub(crate) use handshake::{ConnectError, Connected, Connector, ask_for_welcome};
 use lanes::Lanes;
 use liveness::{CALL_CHECK_INTERVAL, Liveness};

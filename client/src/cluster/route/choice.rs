@@ -1,12 +1,39 @@
 //! Which cluster a client chooses, if its addresses may lead to several. The first welcome that it accepts binds it.
 
+use std::sync::Arc;
+
 use quorate_protocol::ClusterId;
 use quorate_protocol::handshake::Welcome;
 
 use super::nodes::foreign_cluster;
 use super::{Route, Server};
-use crate::cluster::link::{Fitness, Service};
-use crate::model::settings::UsersDemand;
+use crate::cluster::link::Fitness;
+use crate::model::error::Error;
+
+impl Server {
+    /// The cluster that this address is known to lead to.
+    pub(super) fn known_cluster(&self) -> Option<ClusterId> {
+        foreign_cluster(self).or(self.cluster)
+    }
+
+    /// Whether the node refuses this client whatever cluster it chooses, for example at the port for replicas.
+    fn is_ruled_out(&self) -> bool {
+        matches!(self.refusal, Some(Error::HelloRefused { .. })) && foreign_cluster(self).is_none()
+    }
+
+    /// Whether the cluster at this address is or may be better than another one with this fitness.
+    fn may_be_better(&self, than: Fitness, demands_users: bool) -> bool {
+        use Fitness::{AcceptsAny, Refuses, Serves, ShardWaits, Unready};
+        match (than, self.fitness) {
+            // The connection to a node that has not formed would stay, whatever cluster it forms.
+            (Unready, _) | (ShardWaits | AcceptsAny, None) if demands_users => true,
+            (AcceptsAny, own) if !demands_users => own == Some(Refuses),
+            // The order is strict, so that no two clusters send the client back and forth.
+            (_, Some(own)) => own > than,
+            (_, None) => than != Serves && self.failure_count == 0 && !self.is_unformed,
+        }
+    }
+}
 
 impl Route {
     /// Whether the client should pass over the server at `index`, whose cluster has this fitness. For that it must be
@@ -16,45 +43,41 @@ impl Route {
         index: usize,
         welcome: &Welcome,
         fitness: Fitness,
-        demand: UsersDemand,
+        demands_users: bool,
     ) -> bool {
-        let serves = fitness.service == Service::Serves;
-        let is_good_enough = serves && (fitness.has_users || demand == UsersDemand::None);
-        let waits_for_all = demand == UsersDemand::Required && !fitness.has_users;
-        let is_inherited_cluster = welcome.cluster_id == self.inherited_cluster;
         let may_be_better = |(other_index, server): (usize, &Server)| {
             let is_same_cluster = other_index == index
-                || is_inherited_cluster && server.is_inherited && self.servers[index].is_inherited
+                || welcome.cluster_id.is_some() && server.known_cluster() == welcome.cluster_id
                 || welcome.nodes.iter().any(|node| *node.address == *server.address);
-            let is_untried = server.failure_count == 0 && !server.is_unformed;
-            // The order is strict, so that no two clusters send the client back and forth.
-            let is_better = match server.fitness {
-                Some(other) => other > fitness || other == fitness && serves && other_index < index,
-                None => waits_for_all || is_untried && !is_good_enough,
-            };
-            !is_same_cluster && is_better
+            !is_same_cluster && !server.is_ruled_out() && server.may_be_better(fitness, demands_users)
         };
-        // A node that has not formed binds no client, but its connection stays when it forms.
         self.cluster.is_none()
-            && (!welcome.nodes.is_empty() || demand == UsersDemand::Required)
+            && (!welcome.nodes.is_empty() || demands_users)
             && self.servers.iter().enumerate().any(may_be_better)
     }
 
-    pub(crate) fn note_fitness(&mut self, index: usize, fitness: Fitness) {
+    /// Notes that the last connection to a server has failed only because the client hoped for a better cluster.
+    pub(crate) fn note_unfitness(&mut self, index: usize, cluster: Option<ClusterId>, fitness: Fitness) {
+        self.servers[index].cluster = cluster;
         self.servers[index].fitness = Some(fitness);
     }
 
-    /// Returns the positions of the named servers that are not known to be in the client's cluster, each with the other
-    /// cluster that has last answered there.
-    pub(crate) fn outside_servers(&self) -> Vec<(usize, Option<ClusterId>)> {
-        let is_inherited_cluster = self.cluster.is_none_or(|cluster| Some(cluster) == self.inherited_cluster);
-        let is_outside = |server: &Server| {
-            let is_inside = server.node.is_some()
-                || server.last_node.is_some()
-                || server.is_inherited && is_inherited_cluster;
-            server.is_named_by_caller && (!is_inside || foreign_cluster(server).is_some())
+    pub(crate) fn note_choice(&mut self, fitness: Fitness) {
+        self.choice.get_or_insert(fitness);
+    }
+
+    /// Returns the fitness that the client's cluster had when the client chose it; none if it had no choice.
+    pub(crate) fn choice(&self) -> Option<Fitness> {
+        self.choice
+    }
+
+    /// Returns the named addresses that may lead to another cluster than the client's, each with that cluster if known.
+    pub(crate) fn outside_servers(&self) -> Vec<(Arc<str>, Option<ClusterId>)> {
+        let is_outside = |server: &&Server| {
+            let is_inside = self.cluster.is_some() && server.known_cluster() == self.cluster;
+            server.is_named_by_caller && !is_inside && !server.is_ruled_out()
         };
-        let outside = self.servers.iter().enumerate().filter(|(_, server)| is_outside(server));
-        outside.map(|(index, server)| (index, foreign_cluster(server))).collect()
+        let outside = self.servers.iter().filter(is_outside);
+        outside.map(|server| (server.address.clone(), server.known_cluster())).collect()
     }
 }

@@ -80,10 +80,10 @@ struct Server {
     refusal: Option<Error>,
     /// How many connections broke or failed since the server last accepted the client.
     failure_count: u32,
-    /// How well the server's cluster has suited the client. None if it was not asked, or a connection has failed since.
+    /// The fitness with which the client has passed over the server. None if a connection has failed since.
     fitness: Option<Fitness>,
-    /// Whether the client that this one has [begun from](Route::for_new_client) knew the server as one of its cluster.
-    is_inherited: bool,
+    /// The cluster that has last answered at this address, or has advertised it. None after an answer without an id.
+    cluster: Option<ClusterId>,
 }
 
 /// The servers, and what is known about them.
@@ -93,8 +93,8 @@ pub(crate) struct Route {
     /// The cluster of the first server that was accepted. The client refuses servers of other clusters,
     /// because the client's sessions and log positions mean nothing there.
     cluster: Option<ClusterId>,
-    /// The cluster of the client that this one has [begun from](Route::for_new_client).
-    inherited_cluster: Option<ClusterId>,
+    /// See [`Route::choice`].
+    choice: Option<Fitness>,
     is_replaceable: bool,
     /// Whether reads may go to servers that the caller did not name.
     is_discovery_enabled: bool,
@@ -128,7 +128,7 @@ impl Server {
             refusal: None,
             failure_count: 0,
             fitness: None,
-            is_inherited: false,
+            cluster: None,
         }
     }
 
@@ -164,7 +164,7 @@ impl Route {
         let mut route = Self {
             servers: Vec::new(),
             cluster: None,
-            inherited_cluster: None,
+            choice: None,
             is_replaceable: false,
             is_discovery_enabled,
             leader: None,
@@ -360,6 +360,7 @@ impl Route {
         let server = &mut self.servers[index];
         server.was_reached = true;
         let is_same_node = server.last_node.replace(welcome.node).is_none_or(|node| node == welcome.node);
+        server.cluster = welcome.cluster_id;
         server.is_unformed = welcome.cluster_id.is_none();
         server.node = is_member.then_some(welcome.node);
         server.reported_address = own_entry.map(|own_entry| own_entry.address.clone());

@@ -42,7 +42,7 @@ impl Route {
     pub(crate) fn for_new_client(&self) -> Self {
         let copy = |server: &Server| Server {
             is_named_by_caller: server.is_named_by_caller,
-            is_inherited: (server.node.is_some() || !server.is_named_by_caller) && !is_foreign(server),
+            cluster: server.known_cluster().or(if server.is_named_by_caller { None } else { self.cluster }),
             was_reached: server.was_reached,
             is_unreachable: server.is_unreachable,
             avoided_at: server.avoided_at,
@@ -50,7 +50,6 @@ impl Route {
         };
         Self {
             servers: self.servers.iter().map(copy).collect(),
-            inherited_cluster: self.cluster,
             search_cursor: self.server_for_leader(),
             ..Self::new(&[], self.is_discovery_enabled)
         }
@@ -86,6 +85,9 @@ impl Route {
                 self.replace_departed_server(node, &welcome.nodes);
             }
             self.find_or_add(node);
+            if let Some(server) = self.servers.iter_mut().find(|server| *server.address == *node.address) {
+                server.cluster = welcome.cluster_id.or(server.cluster);
+            }
         }
     }
 

@@ -4,8 +4,7 @@ use quorate_protocol::handshake::Limits;
 use quorate_protocol::response::Refusal;
 
 use super::*;
-use crate::cluster::link::{Fitness, Service};
-use crate::model::settings::UsersDemand;
+use crate::cluster::link::Fitness::{AcceptsAny, NoLeader, Refuses, Serves, ShardWaits, Unready};
 
 fn node(id: u8) -> NodeAddress {
     NodeAddress { node: NodeId::try_from(id).unwrap(), address: format!("host{id}:7401") }
@@ -428,71 +427,84 @@ fn a_leader_is_out_of_reach_only_until_another_address_has_led_to_it() {
     assert_eq!(route.unreachable_leader(), None);
 }
 
-const OPEN: Fitness = Fitness { has_users: false, service: Service::Serves };
-const REFUSING: Fitness = Fitness { has_users: true, service: Service::Refuses };
+const OTHER: Option<ClusterId> = Some(ClusterId([2; 16]));
+
+fn of_other(id: u8) -> Welcome {
+    Welcome { cluster_id: OTHER, ..welcome(id, Some(id), &[id]) }
+}
 
 /// Whether a client passes over the second of two clusters, after a failed attempt at the first.
-fn passes_over_second(first: Option<Fitness>, second: Fitness, demand: UsersDemand) -> bool {
+fn passes_over_second(first: Option<Fitness>, second: Fitness, demands_users: bool) -> bool {
     let mut route = route(&["host1:7401", "host2:7401"]);
     route.note_connection_loss(0, None, Instant::now());
-    first.inspect(|first| route.note_fitness(0, *first));
-    route.may_find_better_cluster(1, &welcome(2, Some(2), &[2]), second, demand)
+    first.inspect(|first| route.note_unfitness(0, None, *first));
+    route.may_find_better_cluster(1, &of_other(2), second, demands_users)
 }
 
 #[test]
-fn a_client_goes_back_only_to_a_better_cluster_and_any_with_users_is_better_than_one_without() {
-    let services = [Service::ShardWaits, Service::Refuses, Service::NoLeader, Service::Serves];
-    let ascending = [false, true].map(|has_users| services.map(|service| Fitness { has_users, service }));
-    for (rank, worse) in ascending.as_flattened().iter().enumerate() {
-        for better in &ascending.as_flattened()[rank + 1..] {
-            assert!(passes_over_second(Some(*better), *worse, UsersDemand::None));
-            assert!(!passes_over_second(Some(*worse), *better, UsersDemand::None));
+fn a_client_goes_back_only_to_a_better_cluster() {
+    let ascending = [ShardWaits, Unready, Refuses, NoLeader, Serves];
+    for (rank, worse) in ascending.into_iter().enumerate() {
+        assert!(!passes_over_second(Some(worse), worse, false));
+        for better in &ascending[rank + 1..] {
+            assert!(passes_over_second(Some(*better), worse, false));
+            assert!(!passes_over_second(Some(worse), *better, false));
         }
     }
-    assert!(!passes_over_second(Some(REFUSING), REFUSING, UsersDemand::None));
-    assert!(passes_over_second(Some(OPEN), OPEN, UsersDemand::Preferred), "the caller's order decides");
 }
 
 #[test]
-fn the_demand_for_users_says_how_long_a_client_looks_beyond_a_cluster_without_them() {
-    let (untried, of_first) = (route(&["host1:7401", "host2:7401"]), welcome(1, Some(1), &[1]));
-    for (demand, tries_all, waits_for_all) in [
-        (UsersDemand::None, false, false),
-        (UsersDemand::Preferred, true, false),
-        (UsersDemand::Required, true, true),
-    ] {
-        assert_eq!(untried.may_find_better_cluster(0, &of_first, OPEN, demand), tries_all);
-        assert_eq!(passes_over_second(None, OPEN, demand), waits_for_all);
-        assert!(!passes_over_second(None, REFUSING, demand));
-        assert!(!untried.may_find_better_cluster(0, &welcome(1, Some(1), &[1, 2]), OPEN, demand));
+fn a_cluster_without_users_is_passed_over_after_a_refusal_or_for_a_demand() {
+    let untried = route(&["host1:7401", "host2:7401"]);
+    for demands_users in [false, true] {
+        assert_eq!(
+            untried.may_find_better_cluster(1, &of_other(2), AcceptsAny, demands_users),
+            demands_users
+        );
+        for first in [None, Some(Unready), Some(NoLeader)] {
+            assert_eq!(passes_over_second(first, AcceptsAny, demands_users), demands_users);
+        }
+        assert_eq!(passes_over_second(Some(AcceptsAny), Unready, demands_users), demands_users);
+        assert!(passes_over_second(Some(Refuses), AcceptsAny, demands_users));
+        assert!(!passes_over_second(Some(AcceptsAny), AcceptsAny, demands_users));
+        assert!(!passes_over_second(None, Refuses, demands_users));
+        assert!(!untried.may_find_better_cluster(
+            0,
+            &welcome(1, Some(1), &[1, 2]),
+            AcceptsAny,
+            demands_users
+        ));
     }
 }
 
 #[test]
 fn a_new_client_asks_the_known_leader_first_and_takes_no_known_address_for_another_cluster() {
     let mut known = route(&["alias:1"]);
-    known.note_welcome(0, &welcome(1, Some(3), &[1, 2, 3, 4])).unwrap();
+    let cluster_id = formed(1, None).cluster_id;
+    known.note_welcome(0, &Welcome { cluster_id, ..welcome(1, Some(3), &[1, 2, 3, 4]) }).unwrap();
     let new = known.for_new_client();
     let leader = new.server_for_leader();
     assert_eq!(address_of(&new, leader), "host3:7401");
     // Node 4 was removed meanwhile.
-    assert!(!new.may_find_better_cluster(
-        leader,
-        &welcome(3, Some(3), &[1, 2, 3]),
-        REFUSING,
-        UsersDemand::None
-    ));
-    let of_other = Welcome { cluster_id: Some(ClusterId([2; 16])), ..welcome(3, Some(3), &[3]) };
-    assert!(new.may_find_better_cluster(leader, &of_other, OPEN, UsersDemand::Required));
+    assert!(!new.may_find_better_cluster(leader, &formed(3, Some(3)), Refuses, false));
+    assert!(new.may_find_better_cluster(leader, &of_other(3), AcceptsAny, true));
 }
 
 #[test]
 fn a_node_that_has_not_formed_is_no_reason_to_pass_over_a_cluster() {
     let mut route = route(&["host1:7401", "host2:7401"]);
     let of_cluster = welcome(1, Some(1), &[1]);
-    assert!(route.may_find_better_cluster(0, &of_cluster, REFUSING, UsersDemand::None));
+    assert!(route.may_find_better_cluster(0, &of_cluster, Refuses, false));
     route.note_welcome(1, &welcome(2, None, &[2])).unwrap();
-    assert!(!route.may_find_better_cluster(0, &of_cluster, REFUSING, UsersDemand::None));
+    assert!(!route.may_find_better_cluster(0, &of_cluster, Refuses, false));
+}
+
+#[test]
+fn neither_a_node_that_has_not_formed_nor_one_that_it_names_is_inside_a_cluster() {
+    let mut route = route(&["host1:7401", "host2:7401", "host3:7401"]);
+    route.note_welcome(0, &welcome(1, None, &[1, 2])).unwrap();
+    route.note_welcome(2, &of_other(3)).unwrap();
+    assert_eq!(route.outside_servers(), [("host1:7401".into(), None), ("host2:7401".into(), None)]);
 }
 
 #[test]

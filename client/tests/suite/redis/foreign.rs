@@ -1,5 +1,6 @@
 //! `--servers` has an address of another cluster.
 
+use std::fs;
 use std::process::Command;
 
 use quorate_server::testing::TestCluster;
@@ -10,6 +11,8 @@ use super::tls::Host;
 use super::{Proxy, kinds};
 use crate::programs::users::{add, quorate_as, refused};
 use crate::programs::{Program, quorate, servers, wait_for};
+use crate::proxy::{self, Network};
+use crate::restored_shards::{backup, restore};
 use crate::shards::builder;
 
 /// A cluster with the administrator `root`, which refuses clients without a token.
@@ -39,29 +42,49 @@ fn assert_empty(token: &str, cluster: &TestCluster) {
     assert_eq!(quorate_as(token, &servers(cluster), &["scan"]).printed(), "");
 }
 
+fn made_up_token() -> String {
+    format!("root.{}", "x".repeat(43))
+}
+
 #[test]
-fn a_command_prefers_the_cluster_with_users_whatever_its_token() {
+fn a_command_does_not_leave_a_cluster_that_refuses_its_token_for_one_without_users() {
     let (real, other) = (closed(), builder(1).start().unwrap());
-    let wrong = format!("root.{}", "x".repeat(43));
-    let [real_first, other_first] = both_orders(&real.cluster, &other);
-    for servers in [&real_first, &other_first] {
-        quorate_as(&real.root, servers, &["increment", "a"]).printed();
-        refused(&wrong, servers, &["set", "a", "0"]);
-    }
-    refused("", &real_first, &["set", "a", "0"]);
-    assert_eq!(real.administer("get a"), "2");
+    let [servers, _] = both_orders(&real.cluster, &other);
+    refused(&made_up_token(), &servers, &["set", "a", "0"]);
     assert_empty("", &other);
 }
 
 #[test]
-fn among_clusters_without_users_a_command_with_a_token_takes_the_first_that_answers() {
-    let [first, mut second] = [(); 2].map(|()| builder(1).start().unwrap());
-    let token = format!("root.{}", "x".repeat(43));
-    let [in_order, reversed] = both_orders(&first, &second);
-    quorate_as(&token, &in_order, &["increment", "a"]).printed();
-    second.kill_leader().unwrap();
-    quorate_as(&token, &reversed, &["increment", "a"]).printed();
-    assert_eq!(quorate(&servers(&first), &["get", "a"]).printed().trim(), "2");
+fn a_command_whose_token_is_accepted_sends_no_probe() {
+    for site in [closed(), Site { cluster: builder(1).start().unwrap(), root: made_up_token() }] {
+        let [first, second] = [(); 2].map(|()| proxy::Proxy::to(&site.cluster));
+        let servers = [first.addresses(), second.addresses()].concat().join(",");
+        quorate_as(&site.root, &servers, &["set", "a", "1"]).printed();
+        assert_eq!([&first, &second].map(|network| network.requests_with("probe")), [0, 0]);
+    }
+}
+
+#[test]
+#[ignore = "slow: waits for real timeouts"]
+fn a_command_keeps_its_connection_if_the_probe_gets_no_answer() {
+    let (real, foreign) = (closed(), closed());
+    let network = proxy::Proxy::to(&real.cluster);
+    network.set(Network::Holding("probe"));
+    let addresses = format!("{},{}", servers(&foreign.cluster), network.addresses()[0]);
+    quorate_as(&real.root, &addresses, &["set", "a", "1"]).printed();
+    assert!(network.is_holding());
+}
+
+#[test]
+fn a_proxy_without_a_token_uses_a_cluster_without_users_beside_one_that_refuses_it() {
+    let (open, foreign) = (builder(1).start().unwrap(), closed());
+    for servers in both_orders(&open, &foreign.cluster) {
+        let (proxy, _) = start(&servers, "", &[]);
+        wait_until_served(&proxy, "SET a 1");
+        wait_until_served(&proxy, &format!("AUTH {}", foreign.root));
+        wait_until_served(&proxy, "SET a 1");
+    }
+    assert_empty(&foreign.root, &foreign.cluster);
 }
 
 #[test]
@@ -115,7 +138,6 @@ fn no_token_counts_in_a_cluster_without_users_while_another_address_is_silent() 
     real.cluster.restart(node).unwrap();
     wait_until_served(&proxy, &format!("{login} ; SET a 1"));
     wait_until_served(&lending, "SET a 1");
-    wait_for("the own user follows", || proxy.connect().ask("GET a").starts_with("-NOAUTH").then_some(()));
     assert_empty("", &other);
 
     other.kill_leader().unwrap();
@@ -127,21 +149,75 @@ fn no_token_counts_in_a_cluster_without_users_while_another_address_is_silent() 
 
 #[test]
 #[ignore = "slow: waits for real timeouts"]
-fn the_proxy_leaves_a_cluster_with_other_users_that_was_up_first() {
-    let (mut real, mut other) = (Site::start(1), closed());
-    let [servers, _] = both_orders(&other.cluster, &real.cluster);
+fn a_node_with_a_new_disk_does_not_count_as_a_cluster_without_users() {
+    let (mut real, other) = (Site::start(3), builder(1).start().unwrap());
+    let nodes: Vec<_> = real.cluster.nodes().collect();
+    nodes.iter().for_each(|node| real.cluster.kill(*node).unwrap());
+    fs::remove_dir_all(real.cluster.directory().join("node-1")).unwrap();
+    real.cluster.restart(nodes[0]).unwrap();
+    let addresses = format!("{},{}", real.cluster.address(nodes[0]).unwrap(), servers(&other));
+    let login = format!("AUTH {}", real.root);
+    let [(proxy, _), (lending, _)] = ["", &real.root].map(|token| start(&addresses, token, &[]));
+    assert_eq!(kinds(&proxy.connect().ask(&login)), ["-UNAVAILABLE"]);
+    assert_eq!(kinds(&lending.connect().ask("SET a 1")), ["-UNAVAILABLE"]);
+
+    nodes[1..].iter().for_each(|node| real.cluster.restart(*node).unwrap());
+    wait_until_served(&proxy, &format!("{login} ; SET a 1"));
+    wait_until_served(&lending, "SET a 1");
+    assert_empty("", &other);
+}
+
+#[test]
+#[ignore = "slow: waits for real timeouts"]
+fn a_token_that_only_a_cluster_without_users_has_accepted_chooses_again_when_that_is_gone() {
+    let mut clusters = [(); 2].map(|()| builder(1).start().unwrap());
+    let (proxy, _) = start(&both_orders(&clusters[0], &clusters[1])[0], "", &[]);
+    let login = format!("AUTH {}", made_up_token());
+    let mut open = proxy.connect();
+    wait_for("a write", || (open.ask(&format!("{login} ; SET a 1")) == "+OK ; +OK").then_some(()));
+    clusters.sort_by_key(|cluster| quorate(&servers(cluster), &["scan"]).printed());
+    let [real, mut chosen] = clusters;
+    add("", &servers(&real), &["root", "--admin"]);
+    chosen.kill_leader().unwrap();
+    wait_for("the logout", || open.ask("PING").starts_with("-NOAUTH").then_some(()));
+    wait_for("the verdict", || proxy.connect().ask(&login).starts_with("-WRONGPASS").then_some(()));
+}
+
+#[test]
+#[ignore = "slow: waits for real timeouts"]
+fn logins_leave_a_cluster_with_other_users_when_it_is_gone() {
+    let (real, mut other) = (closed(), closed());
+    let (proxy, _) = start(&both_orders(&other.cluster, &real.cluster)[0], "", &[]);
+    wait_until_served(&proxy, &format!("AUTH {}", other.root));
+    other.cluster.kill_leader().unwrap();
+    wait_until_served(&proxy, &format!("AUTH {} ; SET a 1", real.root));
+}
+
+#[test]
+#[ignore = "slow: waits for real timeouts"]
+fn a_restored_copy_gets_no_command_and_no_login_during_an_outage() {
+    let mut real = Site::start(1);
+    let late = format!("AUTH {}", real.administer("users add late --admin"));
+    let copy = restore(&backup(&real.cluster), 1);
+    let retired = proxy::Proxy::to(&copy);
+    retired.set(Network::Cut);
+    let addresses = format!("{},{}", servers(&real.cluster), retired.addresses()[0]);
+    let [(anonymous, _), (lending, http)] = ["", &real.root].map(|token| start(&addresses, token, &[]));
+    [&anonymous, &lending].iter().for_each(|proxy| wait_until_served(proxy, "SET a 1"));
     let node = real.cluster.kill_leader().unwrap();
-    let [(anonymous, _), (captured, _)] = [(); 2].map(|()| start(&servers, "", &[]));
-    let (lending, http) = start(&servers, &real.root, &[]);
+    retired.set(Network::Whole);
+    wait_for("the copy is found", || {
+        let reply = lending.connect().ask(&late);
+        assert!(reply.starts_with("-UNAVAILABLE"), "{reply}");
+        reply.contains("a copy").then_some(())
+    });
     assert_eq!(request(&http, "GET /readyz").0, 503);
-    wait_until_served(&captured, &format!("AUTH {}", other.root));
+    assert_eq!(kinds(&anonymous.connect().ask("SET a 2")), ["-UNAVAILABLE"]);
 
     real.cluster.restart(node).unwrap();
-    wait_until_served(&anonymous, "SET a 1");
-    wait_until_served(&lending, "SET a 1");
-    assert_empty(&other.root, &other.cluster);
-    other.cluster.kill_leader().unwrap();
-    wait_until_served(&captured, &format!("AUTH {} ; SET a 1", real.root));
+    wait_until_served(&anonymous, "SET a 3");
+    wait_until_served(&lending, &format!("SET a 3 ; {late} ; SET a 3"));
+    assert_empty(&real.root, &copy);
 }
 
 #[test]
@@ -162,10 +238,15 @@ fn a_cluster_without_users_takes_no_login_and_logs_nobody_out_during_an_outage_o
 }
 
 #[test]
-fn a_cluster_without_users_takes_any_token_if_it_has_all_the_addresses() {
+fn a_cluster_without_users_takes_any_token_if_no_address_may_lead_to_another() {
     let shards = builder(1).start_shards(2).unwrap();
     let alias = servers(&shards[0]).replace("127.0.0.1", "[::ffff:127.0.0.1]");
-    let token = format!("root.{}", "x".repeat(43));
-    let (proxy, _) = start(&format!("{},{alias},{}", servers(&shards[0]), servers(&shards[1])), &token, &[]);
-    wait_until_served(&proxy, &format!("SET a 1 ; AUTH {token} ; SET a 1"));
+    let token = made_up_token();
+    // The port for replicas refuses clients for good.
+    let refusing = shards[0].peer_address(shards[0].leader().unwrap()).unwrap();
+    let addresses = [servers(&shards[0]), alias, servers(&shards[1]), refusing].join(",");
+    for own_token in ["", &token] {
+        let (proxy, _) = start(&addresses, own_token, &[]);
+        wait_until_served(&proxy, &format!("SET a 1 ; AUTH {token} ; SET a 1"));
+    }
 }

@@ -77,7 +77,7 @@ pub(crate) async fn check_within(listener: &Listener, timeout: Duration) -> Resu
 /// Checks that a leader answers, and accepts the proxy's own user. A proxy without a token may be meant only for logins.
 async fn check_leader(users: &Users, has_certificate: bool, timeout: Duration) -> Result<(), Obstacle> {
     let own = users.own();
-    if own.has_token {
+    if own.token.is_some() {
         return Ok(own.check(timeout).await.result?);
     }
     let user = users.best_informed();
@@ -93,7 +93,7 @@ async fn check_leader(users: &Users, has_certificate: bool, timeout: Duration) -
         Err(error) if is_unauthenticated(&error) && needs_certificate => Err(Obstacle::CertificateRefused),
         Err(error) if !is_unauthenticated(&error) => {
             // The proxy's own user may have chosen a foreign node that is gone now.
-            let takes_logins = users.may_be_elsewhere().await && users.exist(timeout).await == Ok(true);
+            let takes_logins = user.may_be_astray() && users.exist(timeout).await == Ok(true);
             if takes_logins { Ok(()) } else { Err(error.into()) }
         }
         _ => Ok(()),

@@ -51,7 +51,9 @@ pub(in crate::redis) struct User {
     pub(super) met_shards: Cell<Option<Instant>>,
     pub(super) met_old_nodes: Cell<Option<Instant>>,
     /// Only the proxy's own user may have none.
-    pub(in crate::redis) has_token: bool,
+    pub(in crate::redis) token: Option<String>,
+    /// Whether the client was bound from its start to a cluster that has proven another token.
+    pub(in crate::redis) has_inherited_proof: bool,
     pub(in crate::redis) created: Instant,
     pub(in crate::redis) last_check: Cell<LastCheck>,
 }
@@ -77,7 +79,8 @@ impl User {
             tickets: Tickets::default(),
             met_shards: Cell::default(),
             met_old_nodes: Cell::default(),
-            has_token: token.is_some(),
+            token: token.map(String::from),
+            has_inherited_proof: false,
             created: Instant::now(),
             last_check: Cell::default(),
         }

@@ -48,11 +48,8 @@ const REFRESH_PAUSE_PER_TOKEN: Duration = Duration::from_millis(5);
 pub(super) struct Users {
     /// The proxy's own user, for the connections that do not log in.
     own: RefCell<Rc<User>>,
-    own_token: RefCell<Option<String>>,
     /// When the proxy has last asked again about its own user, whom the cluster had refused.
     own_retried_at: Cell<Option<Instant>>,
-    /// Whether a client has needed that refused user since the last [review](Self::review_choice).
-    is_own_wanted: Cell<bool>,
     of_tokens: RefCell<HashMap<String, Rc<User>>>,
     pub(super) has_had_login: Cell<bool>,
     tries: Semaphore,
@@ -66,9 +63,7 @@ impl Users {
         let (client, driver) = demand_users(own_token.into_iter().fold(builder, Builder::token)).build()?;
         Ok(Self {
             own: Rc::new(User::new(&common, client, driver, own_token)).into(),
-            own_token: own_token.map(String::from).into(),
             own_retried_at: Cell::new(None),
-            is_own_wanted: Cell::new(false),
             of_tokens: RefCell::default(),
             has_had_login: Cell::new(false),
             tries: Semaphore::new(CONCURRENT_LOGINS_MAX),
@@ -99,28 +94,19 @@ impl Users {
         }
     }
 
-    /// Gives the proxy another token, if a leader accepts it.
+    /// Gives the proxy another token, if a leader accepts it. Commands that have begun end with the old token.
     pub(super) async fn replace_own(&self, token: &str) -> Result<(), Error> {
-        let guide = self.best_informed();
-        let (new, answer) = self.try_token(Some(token), &guide, guide.heritage(), self.timeout()).await?;
-        answer.result?;
-        self.own_token.replace(Some(token.into()));
-        self.set_own(new);
-        Ok(())
-    }
-
-    /// Commands that have begun end with the old user.
-    fn set_own(&self, mut new: User) {
+        let (mut new, _) = self.find_cluster(token).await?;
         // Clients do not notice the change, so they would not load their scripts again.
         new.scripts.clone_from(&self.own().scripts);
         new.cursors.clone_from(&self.own().cursors);
         self.own.replace(new.into());
+        Ok(())
     }
 
     /// Finds out in the background whether the cluster accepts the proxy's own user again. Each refusal is a line in
     /// the log of a node, so this is done only for a client that really comes without a login.
     pub(super) fn check_again(&self) {
-        self.is_own_wanted.set(true);
         if self.own_retried_at.get().is_none_or(|time| time.elapsed() > CHECK_PAUSE) {
             self.own_retried_at.set(Some(Instant::now()));
             let own = self.own();
@@ -128,23 +114,13 @@ impl Users {
         }
     }
 
-    /// Regularly asks whether the known tokens are still valid, and in the right cluster. Never returns.
+    /// Regularly asks whether the known tokens are still valid. Never returns.
     pub(super) async fn keep_current(&self) {
-        let refresh = async {
-            loop {
-                let tokens = self.of_tokens.borrow().len() as u32;
-                Timer::after(REFRESH_PAUSE_MIN.max(tokens * REFRESH_PAUSE_PER_TOKEN)).await;
-                self.refresh_all().await;
-            }
-        };
-        // This runs apart, so that a silent address delays no logout.
-        let review = async {
-            loop {
-                Timer::after(REFRESH_PAUSE_MIN).await;
-                self.review_choice().await;
-            }
-        };
-        zip(refresh, review).await;
+        loop {
+            let tokens = self.of_tokens.borrow().len() as u32;
+            Timer::after(REFRESH_PAUSE_MIN.max(tokens * REFRESH_PAUSE_PER_TOKEN)).await;
+            self.refresh_all().await;
+        }
     }
 
     async fn refresh_all(&self) {
@@ -165,8 +141,10 @@ impl Users {
     async fn refresh(&self, user: &Rc<User>) {
         match user.refresh().await {
             Ok(()) if user.token_state() == TokenState::Unchecked => _ = user.check(self.timeout()).await,
-            // The restored cluster may lack the user. The proxy's own stays, so that its commands name the cause.
-            Err(error) if error.reason() == Reason::ClusterReplaced && !Rc::ptr_eq(user, &self.own()) => {
+            // The proxy's own user stays, so that its commands name the cause.
+            Err(_) if Rc::ptr_eq(user, &self.own()) => {}
+            // A restored cluster may lack the user, and a stranded one has to choose again.
+            Err(error) if error.reason() == Reason::ClusterReplaced || user.is_stranded() => {
                 user.update_token_state(TokenState::after_refusal);
             }
             _ => {}
@@ -192,11 +170,9 @@ impl Users {
             return Ok(Ok(user));
         }
         let check = async {
-            let guide = self.best_informed();
-            let (new, answer) = self.try_token(Some(token), &guide, guide.heritage(), self.timeout()).await?;
-            answer.result?;
+            let (new, shard) = self.find_cluster(token).await?;
             if admission(&new) != Admission::Granted {
-                self.prove(&new, answer.shard, &self.finding).await?;
+                self.prove(&new, shard).await?;
             }
             Ok(new)
         };
@@ -239,13 +215,14 @@ impl Users {
     /// Connects with a token, and asks a leader about it. The new client begins with what `guide` knows.
     async fn try_token(
         &self,
-        token: Option<&str>,
+        token: &str,
         guide: &User,
         heritage: Heritage,
         timeout: Duration,
     ) -> Result<(User, Answer), Error> {
         let (client, driver) = with_token(&guide.client, token, heritage)?;
-        let user = User::new(&self.common, client, driver, token);
+        let mut user = User::new(&self.common, client, driver, Some(token));
+        user.has_inherited_proof = heritage == Heritage::Cluster && guide.proven_token().is_some();
         let (answer, _) = zip(user.check_with(heritage, timeout), Timer::after(TRY_TIME_MIN)).await;
         Ok((user, answer))
     }

@@ -3,7 +3,6 @@
 //! The *probe* is a token that no user has. A token is *proven* if one shard accepts it both before and after it has
 //! refused the probe.
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -20,7 +19,7 @@ use crate::redis::engine::User;
 /// How long the lowest shard may take to confirm that the cluster has lost or gained its users.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(2);
 
-/// What the probes of one cluster have found.
+/// What the probes have found.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Finding {
     pub(super) cluster: ClusterState,
@@ -30,15 +29,10 @@ pub(super) struct Finding {
 
 impl Users {
     /// Seeks the proof for a user whom the shard `first` has accepted. Returns false if the cluster has no users.
-    pub(super) async fn prove(
-        &self,
-        user: &User,
-        first: ShardId,
-        finding: &Cell<Finding>,
-    ) -> Result<bool, Error> {
+    pub(super) async fn prove(&self, user: &User, first: ShardId) -> Result<bool, Error> {
         let mut accepted_by = BTreeSet::from([first]);
         // Another shard may answer the probe. Each round then adds a shard, so this ends.
-        while let Some(shard) = self.probe(user, Heritage::Cluster, self.timeout(), finding).await? {
+        while let Some(shard) = self.probe(user, Heritage::Cluster, self.timeout()).await? {
             // The token may have been accepted before the first user came, or by a shard that has missed that user.
             check_user(&user.client, shard).await?;
             if !accepted_by.insert(shard) {
@@ -53,22 +47,22 @@ impl Users {
     pub(in crate::redis) async fn exist(&self, timeout: Duration) -> Result<bool, Error> {
         if self.finding.get().began.is_none_or(|time| time.elapsed() > CHECK_PAUSE) {
             let guide = self.best_informed();
-            self.probe(&guide, guide.heritage(), timeout, &self.finding).await?;
+            self.probe(&guide, guide.heritage(), timeout).await?;
         }
         Ok(self.finding.get().cluster != ClusterState::HasNoUsers)
     }
 
-    /// Tries the probe, and updates `finding`. Returns a shard that has refused it; none if the cluster has no users.
+    /// Tries the probe, and updates the finding. Returns a shard that has refused it; none if the cluster has no users.
     async fn probe(
         &self,
         guide: &User,
         heritage: Heritage,
         timeout: Duration,
-        finding: &Cell<Finding>,
     ) -> Result<Option<ShardId>, Error> {
+        let finding = &self.finding;
         let has_no_users = || finding.get().cluster == ClusterState::HasNoUsers;
         let began = Some(Instant::now());
-        let (probe, mut answer) = self.try_token(Some(PROBE_TOKEN), guide, heritage, timeout).await?;
+        let (probe, mut answer) = self.try_token(PROBE_TOKEN, guide, heritage, timeout).await?;
         // A distant lowest shard never answers first, but it has to confirm a change.
         if !answer.is_final && answer.result.is_ok() != has_no_users() {
             answer =
