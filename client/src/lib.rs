@@ -320,12 +320,6 @@ pub use api::blocking;
 pub use api::builder::Builder;
 pub use api::client::Client;
 pub use api::condition::{Condition, Conditional, Unmet};
-#[allow(deprecated)]
-#[cfg_attr(docsrs, doc(hidden))]
-pub use api::earlier::checked::{CheckedWrite, Conflict};
-#[allow(deprecated)]
-#[cfg_attr(docsrs, doc(hidden))]
-pub use api::earlier::typed::{Typed, TypedChange, TypedGet, TypedScan, TypedValue, TypedWatch};
 pub use api::expiry::Ttl;
 pub use api::increment::{Increment, IncrementError};
 #[doc(hidden)]

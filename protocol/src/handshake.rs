@@ -268,22 +268,10 @@ impl<'a> Hello<'a> {
         frame::encode(&(Prelude { magic: MAGIC, version: VERSION }, self), out);
     }
 
-    /// Appends a [`ReplicaHello`] that is for any node.
-    #[deprecated(since = "0.1.2", note = "use `ReplicaHello`, which says for which node it is")]
-    pub fn encode_for_replica(&self, version: u16, address: &str, out: &mut Vec<u8>) {
-        ReplicaHello { version, hello: self.clone(), address, wanted: None }.encode(out);
-    }
-
     /// Reads a hello with [`VERSION`] from the body of a frame.
     pub fn parse(body: &'a [u8]) -> Result<Self, HelloError> {
         let (_, rest) = Self::version(VERSION..=VERSION, body)?;
         parse(rest).map_err(|_| HelloError::Malformed)
-    }
-
-    /// Reads a [`ReplicaHello`], and returns its version, the hello itself and the sender's address.
-    #[deprecated(since = "0.1.2", note = "use `ReplicaHello`, which says for which node it is")]
-    pub fn parse_for_replica(body: &'a [u8]) -> Result<(u16, Self, &'a str), HelloError> {
-        ReplicaHello::parse(body).map(|parsed| (parsed.version, parsed.hello, parsed.address))
     }
 
     fn version(versions: RangeInclusive<u16>, body: &'a [u8]) -> Result<(u16, &'a [u8]), HelloError> {

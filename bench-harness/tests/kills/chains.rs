@@ -95,8 +95,9 @@ impl Chain {
         let attempt = self.attempts;
         self.attempts += 1;
         let expected = self.known.map_or(Expected::Absent, |link| Expected::Revision(link.revision));
-        match client.compare_and_set(self.key(), expected, self.value(attempt)).await {
-            Ok(written) => {
+        match client.set(self.key(), self.value(attempt)).only_if(self.key(), expected.into()).await {
+            Ok(result) => {
+                let written = result.unwrap_or_else(|unmet| unmet.written);
                 match written.result {
                     Some(WriteResult::ConditionFailed { revision, .. }) => {
                         self.resolve(client, revision).await?

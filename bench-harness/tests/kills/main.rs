@@ -16,8 +16,6 @@
 //!
 //! `QUORATE_KILLS_SEED` selects other moments. If the test fails, the nodes' data and logs are kept.
 
-#![allow(deprecated, reason = "the earlier calls of the client must keep working")]
-
 mod chains;
 mod scene;
 #[path = "../support/mod.rs"]

@@ -289,8 +289,8 @@ async fn ask(client: &Client, key: String, action: Action) -> Result<Outcome, Er
         Action::Delete => client.delete(key).await.map(|written| outcome(&written)),
         Action::CompareAndSet { expected, value } => {
             let expected = expected.map_or(Expected::Absent, Expected::Revision);
-            let written = client.compare_and_set(key, expected, value_bytes(value)).await;
-            written.map(|written| outcome(&written))
+            let result = client.set(&key, value_bytes(value)).only_if(&key, expected.into()).await?;
+            Ok(outcome(&result.unwrap_or_else(|unmet| unmet.written)))
         }
         Action::Get => client.get(key).await.map(|lookup| Outcome::Read {
             at: LogPosition {

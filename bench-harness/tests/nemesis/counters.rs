@@ -58,8 +58,8 @@ impl Counter {
     async fn step(&mut self, tally: &Tally) -> Result<(), Error> {
         let next = self.value + 1;
         let expected = self.revision.map_or(Expected::Absent, Expected::Revision);
-        let written = self.client.compare_and_set(&self.key, expected, next.to_string()).await?;
-        assert!(written.applied(), "{}: {next} meets {:?}, not {expected:?}", self.key, written.result);
+        let result = self.client.set(&self.key, next.to_string()).only_if(&self.key, expected.into()).await?;
+        let written = result.unwrap_or_else(|unmet| panic!("{next} expects {expected:?}: {unmet}"));
         (self.value, self.revision) = (next, Some(written.revision()));
         tally.counted.fetch_add(1, Ordering::Relaxed);
         let found = self.client.get(&self.key).consistency(Consistency::Session).await?.value;

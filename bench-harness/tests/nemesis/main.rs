@@ -22,8 +22,6 @@
 //! The seed determines the faults. The machine determines when processes run, so a seed does not repeat a run
 //! exactly. If a test fails, the nodes' data and logs are kept.
 
-#![allow(deprecated, reason = "the earlier calls of the client must keep working")]
-
 mod changes;
 mod checker;
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! The tests of complete runs: one program, as each program takes long to build.
 
-#![allow(deprecated, reason = "the earlier calls of the client must keep working")]
-
 mod build_script;
 mod calibration;
 mod catch_up;

@@ -13,7 +13,7 @@ use crate::support::{
 use bench_harness::model::plan::Plan;
 use bench_harness::model::report::{Report, Run, State};
 use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
-use quorate_client::{Client, Mutation};
+use quorate_client::Client;
 use quorate_protocol::user::{Right, User, key_of};
 use quorate_protocol::{Durability, Quorums};
 use rustix::process::Signal;
@@ -375,12 +375,10 @@ fn a_closed_cluster_is_measured_with_a_token_that_nothing_shows() {
     let rights = vec![Right::Read(b"bench-".into()), Right::Write(b"bench-".into())];
     let [root, bench] = [(ROOT, vec![Right::Administer]), (BENCH, rights)]
         .map(|(hex, rights)| User { tokens: vec![hash(hex)], rights }.to_value());
-    let keys = [key_of("root"), key_of("bench")];
-    let users =
-        vec![Mutation::Set { key: &keys[0], value: &root }, Mutation::Set { key: &keys[1], value: &bench }];
     let client = Client::builder().servers(cluster.addresses()).deadline(WAIT_MAX);
     let client = client.token(format!("root.{secret}")).connect().unwrap();
-    smol::block_on(client.batch(users)).unwrap();
+    let users = [client.set(key_of("root"), root), client.set(key_of("bench"), bench)];
+    smol::block_on(client.batch_of(users)).unwrap();
 
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("token"), format!("{token}\n")).unwrap();

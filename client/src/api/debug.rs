@@ -23,11 +23,10 @@ impl Debug for Watch {
     }
 }
 
-/// Implements `Debug` for some types, and shows only their names. Each line of the macro's input has a type's
-/// generic parameters, its name and its arguments.
+/// Implements `Debug` for some types, and shows only their names.
 macro_rules! by_name {
-    ($([$($parameter:ident),*] $name:ident $(<$($argument:tt),+>)?;)*) => {$(
-        impl<$($parameter),*> Debug for $name $(<$($argument),+>)? {
+    ($($name:ident $(<$lifetime:lifetime>)?;)*) => {$(
+        impl Debug for $name $(<$lifetime>)? {
             fn fmt(&self, f: &mut Formatter<'_>) -> Result {
                 f.debug_struct(stringify!($name)).finish_non_exhaustive()
             }
@@ -35,18 +34,16 @@ macro_rules! by_name {
     )*};
 }
 
-pub(super) use by_name;
-
 by_name! {
-    [] Driver;
-    [] WriteCall<'_>;
-    [] Conditional<'_>;
-    [] Increment<'_>;
-    [] Entries;
-    [] Shards;
-    [] Events;
-    [] Batches;
-    [] Progress<'_>;
-    [] GetCall<'_>;
-    [] Scan<'_>;
+    Driver;
+    WriteCall<'_>;
+    Conditional<'_>;
+    Increment<'_>;
+    Entries;
+    Shards;
+    Events;
+    Batches;
+    Progress<'_>;
+    GetCall<'_>;
+    Scan<'_>;
 }

@@ -8,7 +8,6 @@ pub(crate) mod client;
 pub(crate) mod condition;
 mod debug;
 mod deletion;
-pub(crate) mod earlier;
 pub(crate) mod expiry;
 mod first_entries;
 pub(crate) mod increment;

@@ -10,8 +10,7 @@ use futures_lite::future::{block_on, poll_once, zip};
 use quorate_client::internal::within;
 use quorate_client::runtime::{self, Timer};
 use quorate_client::{
-    Acks, Appended, Error, ErrorKind, Expected, Mutation, Refusal, Role, SessionError, Unknown, Why,
-    WriteResult, limits, prefix,
+    Acks, Appended, Error, ErrorKind, Refusal, Role, SessionError, Unknown, Why, WriteResult, limits, prefix,
 };
 use quorate_protocol::parse;
 use quorate_protocol::request::{Operation, Request};
@@ -26,11 +25,9 @@ fn every_operation_has_its_result() {
         assert_eq!(first.result, Some(WriteResult::Applied { existed: 0 }));
         let found = client.get("a").await.unwrap();
         assert_eq!((found.token, found.value.unwrap().value), (first.token(), b"1".to_vec()));
-        assert!(!client.compare_and_set("a", Expected::Absent, "2").await.unwrap().applied());
-        let expected = Expected::Revision(first.revision());
-        assert!(client.compare_and_set("a", expected, "2").await.unwrap().applied());
-        let set = |key, value| Mutation::Set { key, value };
-        client.batch(vec![set(b"b", b"3"), set(b"c", b"4")]).await.unwrap();
+        assert!(client.set("a", "2").if_absent().await.unwrap().is_err());
+        assert!(client.set("a", "2").if_revision(first.revision()).await.unwrap().is_ok());
+        client.batch_of([client.set("b", "3"), client.set("c", "4")]).await.unwrap();
         assert_eq!(client.delete("c").await.unwrap().result, Some(WriteResult::Applied { existed: 1 }));
         assert_eq!(client.status(false).await.unwrap().view().role, Role::Leader);
         client.ping().await.unwrap();
@@ -90,13 +87,13 @@ fn what_breaks_a_limit_is_not_sent() {
     let error = block_on(client.set("", "1")).unwrap_err();
     assert_eq!(error.to_string(), "a key must have at least one byte");
     let value = vec![0; 1 << 20];
-    let many = vec![Mutation::Set { key: b"a", value: &value }; limits::BATCH_MUTATIONS_MAX];
-    let error = block_on(client.batch(many)).unwrap_err();
+    let many = (0..limits::BATCH_MUTATIONS_MAX).map(|_| client.set("a", &value));
+    let error = block_on(client.batch_of(many)).unwrap_err();
     assert!(matches!(error, Error::RequestTooLong(_)), "{error}");
-    let mutations = vec![Mutation::Set { key: b"a", value: &value }; 3];
     let client = self::client([store()]);
     block_on(client.ping()).unwrap();
-    assert!(matches!(block_on(client.batch(mutations)), Err(Error::RequestTooLong(_))));
+    let three = (0..3).map(|_| client.set("a", &value));
+    assert!(matches!(block_on(client.batch_of(three)), Err(Error::RequestTooLong(_))));
     block_on(client.ping()).unwrap();
 }
 

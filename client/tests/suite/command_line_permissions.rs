@@ -8,9 +8,7 @@ use std::net::TcpListener;
 use crate::programs::users::{add, fed, quorate_as, refused};
 use crate::programs::{PATIENCE, Program, cluster, quorate, servers};
 use quorate_client::blocking::Wait;
-use quorate_client::{
-    Client, ConfigurationChange, Consistency, ErrorKind, Mutation, NodeId, Range, RangeEnd,
-};
+use quorate_client::{Client, ConfigurationChange, Consistency, ErrorKind, NodeId, Range, RangeEnd};
 use quorate_protocol::user;
 use quorate_server::testing::TestCluster;
 
@@ -218,17 +216,16 @@ fn a_call_of_the_library_without_its_right_fails_and_names_the_right(cluster: &T
     let builder = || Client::builder().servers(cluster.addresses()).deadline(PATIENCE).token(app);
     let client = builder().connect().unwrap();
     let without_session = builder().exactly_once(false).connect().unwrap();
-    let set = |key: &'static [u8]| Mutation::Set { key, value: b"x" };
-    let typed = client.typed::<u64, u64>("b/");
+    let table = client.table::<u64, u64>("b/t");
     let node = NodeId::try_from(2).unwrap();
     let configured = |change| client.configure(change).wait().map(drop);
     for (right, called) in [
-        ("--write b/", client.batch(vec![set(b"a/1"), set(b"b/1")]).wait().map(drop)),
+        ("--write b/", client.batch_of([client.set("a/1", "x"), client.set("b/1", "x")]).wait().map(drop)),
         ("--write b/", client.batch_of([client.set("a/1", "x"), client.delete("b/1")]).wait().map(drop)),
         ("--write b/", without_session.set("b/1", "x").wait().map(drop)),
         ("--write b/", client.set("b/1", "x").progress().next().wait().unwrap().map(drop)),
-        ("--write b/", typed.set(&7, &1).unwrap().wait().map(drop)),
-        ("--read b/", typed.get(&7).wait().map(drop)),
+        ("--write b/", table.set(&7, &1).wait().map(drop)),
+        ("--read b/", table.get(&7).wait().map(drop)),
         ("--read b/", client.get("b/1").consistency(Consistency::Session).wait().map(drop)),
         ("--read b/", client.get("b/1").consistency(Consistency::Local).wait().map(drop)),
         ("--read a", client.scan(BEYOND).next().wait().unwrap().map(drop)),

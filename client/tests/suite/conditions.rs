@@ -5,26 +5,23 @@ use crate::fake::{nobody, store};
 use crate::programs::{cluster_and_client, text_of};
 use quorate_client::blocking::Wait;
 use quorate_client::{
-    Client, Condition, Conditional, Conflict, Driver, Error, ErrorKind, Expected, GetCall, Obstacle,
-    Progress, Refusal, Scan, Typed, TypedGet, TypedScan, TypedWatch, Watch, WriteCall,
+    Client, Condition, Conditional, Driver, Error, ErrorKind, GetCall, Obstacle, Progress, Refusal, Scan,
+    Watch, WriteCall,
 };
 
 #[test]
-fn a_checked_write_says_by_a_result_of_its_own_whether_its_condition_held() {
+fn an_unmet_condition_on_a_revision_names_its_key_and_the_revision() {
     let client = patient([store()]).connect().unwrap();
-    let take = |expected| client.compare_and_set("lock", expected, "me").checked().wait().unwrap();
-    let revision = take(Expected::Absent).unwrap().revision();
-    let conflict: Conflict = take(Expected::Absent).unwrap_err();
-    assert_eq!((conflict.mutation, conflict.revision), (0, Some(revision)));
-    let expected =
-        format!("the condition did not hold, so nothing was written: the key has revision {revision}");
-    assert_eq!(conflict.to_string(), expected);
+    let take = || client.set("lock", "me").if_absent().wait().unwrap();
+    let revision = take().unwrap().revision();
+    let unmet = take().unwrap_err();
+    assert_eq!((&unmet.key[..], unmet.revision), (&b"lock"[..], Some(revision)));
+    assert!(unmet.to_string().ends_with(&format!("the key has revision {revision}")), "{unmet}");
 
-    let release = [client.set("log", "mine"), client.compare_and_set("other", Expected::Revision(7), "")];
-    let conflict = client.batch_of(release).checked().wait().unwrap().unwrap_err();
-    assert_eq!((conflict.mutation, conflict.revision), (1, None));
-    assert_eq!(conflict.to_string(), "the condition did not hold, so nothing was written: the key is absent");
-    assert!(client.set("a", "1").checked().wait().unwrap().is_ok(), "it has no condition");
+    let release = client.batch_of([client.set("log", "mine"), client.set("other", "")]);
+    let unmet = release.only_if("other", Condition::Revision(7)).wait().unwrap().unwrap_err();
+    assert_eq!((&unmet.key[..], unmet.revision), (&b"other"[..], None));
+    assert_eq!(text_of(&client, "log"), None);
 }
 
 #[test]
@@ -90,23 +87,17 @@ fn what_passes_by_itself_is_retryable() {
 struct Application<'a> {
     client: Client,
     driver: Option<Driver>,
-    names: Typed<'a, u8, NotDebug>,
     watch: Watch,
     calls: (WriteCall<'a>, GetCall<'a>, Progress<'a>, Scan<'a>),
-    typed: (TypedGet<'a, u8>, TypedScan<'a, u8, u8>, TypedWatch<u8, u8>),
 }
-
-struct NotDebug;
 
 #[test]
 fn what_applications_keep_can_be_shown_and_shows_no_values() {
     let server = nobody();
     let client = patient([&server]).connect().unwrap();
-    let numbers = client.typed::<u8, u8>("n/");
     let application = Application {
         client: client.clone(),
         driver: None,
-        names: client.typed("name/"),
         watch: client.watch_key(b"k"),
         calls: (
             client.set("k", "secret"),
@@ -114,9 +105,8 @@ fn what_applications_keep_can_be_shown_and_shows_no_values() {
             client.set("k", "secret").progress(),
             client.scan(quorate_client::prefix(b"")),
         ),
-        typed: (numbers.get(&1), numbers.scan(), numbers.watch()),
     };
     let shown = format!("{application:?}");
-    assert!(shown.contains(&server) && shown.contains("name/"), "{shown}");
+    assert!(shown.contains(&server), "{shown}");
     assert!(!shown.contains("secret") && !shown.contains("115, 101"), "{shown}");
 }

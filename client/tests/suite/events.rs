@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures_lite::future;
 use quorate_client::blocking::Wait;
 use quorate_client::{
-    Client, Consistency, Entry, Error, ErrorKind, Event, Events, Index, InvalidRequest, Mutation, ValueKind,
-    limits, prefix,
+    Client, Consistency, Entry, Error, ErrorKind, Event, Events, Index, InvalidRequest, ValueKind, limits,
+    prefix,
 };
 use quorate_protocol::Durability;
 use quorate_server::testing::TestCluster;
@@ -40,10 +40,7 @@ fn delete(client: &Client, key: &str) -> Index {
 }
 
 fn fill(client: &Client) {
-    let keys: Vec<_> = (0..KEYS).map(key).collect();
-    let sets: Vec<_> =
-        keys.iter().map(|key| Mutation::Set { key: key.as_bytes(), value: b"first" }).collect();
-    client.batch(sets).wait().unwrap();
+    client.batch_of((0..KEYS).map(|number| client.set(key(number), "first"))).wait().unwrap();
 }
 
 /// Writes an entry that is larger than the history, so that every watch loses its place.

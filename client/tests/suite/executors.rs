@@ -47,23 +47,6 @@ fn a_client_needs_no_executor() {
 }
 
 #[test]
-fn typed_keys_and_values_come_back_as_they_were() {
-    let client = patient([store()]).connect().unwrap();
-    let numbers = client.typed::<i32, i32>("number/");
-    let names = client.typed::<String, (String, Option<u8>)>("name/");
-    let value = ("text".to_owned(), Some(7));
-    numbers.set(&-1, &i32::MAX).unwrap().wait().unwrap();
-    names.set(&"key".to_owned(), &value).unwrap().wait().unwrap();
-    assert_eq!(numbers.get(&-1).wait().unwrap().unwrap().value, i32::MAX);
-    assert_eq!(numbers.get(&1).wait().unwrap(), None);
-    let all: Vec<_> = iter(names.scan()).map(Result::unwrap).map(|(key, found)| (key, found.value)).collect();
-    assert_eq!(all, [("key".to_owned(), value)]);
-    // The stored value has another type.
-    let wrong = client.typed::<String, u8>("name/");
-    assert!(matches!(wrong.get(&"key".to_owned()).wait(), Err(Error::Typed(_))));
-}
-
-#[test]
 fn a_client_that_is_full_refuses_if_that_is_wanted() {
     let server = Fake::with_in_flight_max(1);
     let builder = patient([&server.address]).when_full(WhenFull::Refuse);

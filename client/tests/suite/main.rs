@@ -1,7 +1,5 @@
 //! All tests of the client's public side: one program, as each program takes long to build.
 
-#![allow(deprecated, reason = "the earlier calls of the client must keep working")]
-
 #[path = "../../../server/tests/suite/alone.rs"]
 mod alone;
 mod bulk;
@@ -71,7 +69,6 @@ mod tables;
 mod traces;
 #[path = "../../../server/tests/suite/transcript.rs"]
 mod transcript;
-mod typed;
 mod watch_batches;
 mod watch_staleness;
 mod watches;

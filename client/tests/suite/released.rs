@@ -1,7 +1,6 @@
-//! A program for the client of release 0.1.0, and its use of the command line.
+//! Released calls of the client, and released flags and fields of the command line, which must keep working.
 //!
-//! It uses every public item that this version had. So it must compile and succeed without changes as long as
-//! that release is supported. What was added later has its own tests.
+//! What was added to the client after release 0.1.0 has its own tests.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -18,13 +17,12 @@ use quorate_client::load::{
 };
 use quorate_client::{
     Acks, Appended, Builder, Change, Client, Consistency, Data, Driver, Durability, Error, ErrorKind,
-    Expected, GetCall, HelloRefusal, Index, InvalidRequest, InvalidToken, KeyValue, Lookup, Mutation, NodeId,
-    NodeSet, NodeStatus, Obstacle, Page, Progress, Range, RangeEnd, ReadFrom, Receipt, Refusal, Role, Scan,
-    SessionError, SessionToken, Status, Term, Typed, TypedChange, TypedGet, TypedScan, TypedValue,
-    TypedWatch, Unknown, Value, Watch, WhenFull, Why, WriteCall, WriteResult, Written, limits, prefix,
+    Expected, GetCall, HelloRefusal, Index, InvalidRequest, InvalidToken, KeyValue, Lookup, NodeId, NodeSet,
+    NodeStatus, Obstacle, Page, Progress, Range, RangeEnd, ReadFrom, Receipt, Refusal, Role, Scan,
+    SessionError, SessionToken, Status, Term, Unknown, Value, Watch, WhenFull, Why, WriteCall, WriteResult,
+    Written, limits, prefix,
 };
 use quorate_server::testing::TestCluster;
-use serde::{Deserialize, Serialize};
 use smol::LocalExecutor;
 use smol::future::yield_now;
 
@@ -51,16 +49,12 @@ fn writes_and_reads_return_what_they_did() {
     assert_eq!(value, Some(Value { revision: index, value: b"value".to_vec() }));
     assert!(token.index() >= index);
 
-    let taken = client.compare_and_set("key", Expected::Absent, "other").wait().unwrap();
+    let taken = client.set("key", "other").if_absent().wait().unwrap().unwrap_err().written;
     assert!(matches!(taken.result, Some(WriteResult::ConditionFailed { mutation: 0, revision: Some(_) })));
     assert!(!taken.applied());
 
-    let mutations = vec![
-        Mutation::Set { key: b"a", value: b"1" },
-        Mutation::CompareAndSet { key: b"key", expected: Expected::Revision(index), value: b"2" },
-        Mutation::Delete { key: b"absent" },
-    ];
-    assert!(client.batch(mutations).wait().unwrap().applied());
+    let batch = client.batch_of([client.set("a", "1"), client.set("key", "2"), client.delete("absent")]);
+    assert!(batch.only_if("key", Expected::Revision(index).into()).wait().unwrap().unwrap().applied());
     let keys: [Data<'_>; 4] = ["b".into(), String::from("b").into(), vec![b'b'].into(), [b'b'].into()];
     assert!(keys.iter().all(|key| *key == keys[0]));
     client.batch_of([client.set("b", "3"), client.delete("a")]).wait().unwrap();
@@ -122,43 +116,6 @@ fn scans_watches_and_progress_are_streams() {
     assert!(watch.token().unwrap().index() >= index);
     assert_eq!(iter(watch).next().unwrap().unwrap().value, None);
     assert_eq!(iter(client.watch_key(b"job/1").after(place)).next(), Some(Ok(set)));
-}
-
-#[derive(Serialize, Deserialize, PartialEq, Clone, Debug)]
-struct Account {
-    owner: String,
-    cents: i64,
-}
-
-#[test]
-fn typed_keys_and_values_are_what_they_were() {
-    let cluster = cluster();
-    let client = connect(&cluster);
-    let place = client.set("before", "").wait().unwrap().token();
-    let accounts: Typed<'_, u64, Account> = client.typed("accounts/");
-    let full = Account { owner: "Ada".into(), cents: 1000 };
-    accounts.set(&1, &full).unwrap().wait().unwrap();
-    let stored = client.get(b"accounts/\x01").wait().unwrap().value.unwrap();
-    assert_eq!(stored.value, b"\x03Ada\xD0\x0F", "stored bytes keep their meaning");
-
-    let get: TypedGet<'_, Account> = accounts.get(&1);
-    let found = get.consistency(Consistency::Linearizable).deadline(PATIENCE).wait().unwrap();
-    let TypedValue { revision, value } = found.unwrap();
-    assert_eq!((revision, &value), (stored.revision, &full));
-    let paid = Account { cents: 750, ..value };
-    let call = accounts.compare_and_set(&1, Expected::Revision(revision), &paid).unwrap();
-    assert!(call.wait().unwrap().applied());
-
-    let scan: TypedScan<'_, u64, Account> = accounts.scan();
-    let mut scan = scan.items_per_page(10).consistency(Consistency::Linearizable).deadline(PATIENCE);
-    let (number, found) = scan.next().wait().unwrap().unwrap();
-    assert_eq!((number, found.value), (1, paid));
-    let mut watch: TypedWatch<u64, Account> = accounts.watch().after(place);
-    let TypedChange { index, key, value } = watch.next().wait().unwrap().unwrap();
-    assert_eq!((index, key, value), (revision, 1, Some(full)));
-    assert!(watch.token().is_some());
-    accounts.delete(&1).unwrap().wait().unwrap();
-    assert_eq!(iter(accounts.watch_key(&1).unwrap().after(place)).nth(2).unwrap().unwrap().value, None);
 }
 
 #[test]

@@ -262,16 +262,41 @@ fn watches_report_the_rows_of_a_table_a_prefix_or_a_key() {
     assert_eq!(told(&mut of_table, 3), ["(2, 1) deleted", "(1, 1) = 5", "(2, 2) = 6"]);
 }
 
-/// The loop is that of the page of `Typed`.
+/// `Client::typed` of releases up to 0.1.7 stored a prefix and the key as postcard, and the value as postcard.
 #[test]
-fn data_moves_from_typed_to_a_table() {
-    let (_cluster, client) = start();
-    let (old, new) = (client.typed::<u64, u8>("jobs/"), client.table::<u64, u8>("jobs"));
-    client.batch_of([129, 256].map(|id| old.set(&id, &7).unwrap())).wait().unwrap();
-    for (id, job) in iter(old.scan()).map(Result::unwrap) {
-        client.batch_of([new.set(&id, &job.value), old.delete(&id).unwrap()]).wait().unwrap();
+fn stored_postcard_keys_and_values_move_to_a_table() {
+    #[derive(Serialize, Deserialize, PartialEq, Debug)]
+    struct Account {
+        owner: String,
+        cents: i64,
     }
-    assert_eq!((keys(new.scan()), value(&new, 129), all(old.scan())), (vec![129, 256], Some(7), vec![]));
+    let (_cluster, client) = start();
+    client.set(b"accounts/\x81\x01", b"\x03Ada\xD0\x0F").wait().unwrap();
+    let table = client.table::<u64, Account>("accounts");
+    let stored = || all(client.scan(quorate_client::prefix(b"accounts/")));
+    for old in stored() {
+        let id: u64 = Postcard.decode(&old.key["accounts/".len()..]).unwrap();
+        let account: Account = Postcard.decode(&old.value).unwrap();
+        client.batch_of([table.set(&id, &account), client.delete(&old.key)]).wait().unwrap();
+    }
+    assert_eq!(value(&table, 129), Some(Account { owner: "Ada".into(), cents: 1000 }));
+    assert!(stored().is_empty());
+}
+
+#[test]
+fn postcard_reads_what_was_stored_before_a_variant_was_added_at_the_end() {
+    #[derive(Serialize, Deserialize)]
+    enum Job {
+        V1 { command: String },
+    }
+    #[derive(Serialize, Deserialize, PartialEq, Debug)]
+    enum Work {
+        V1 { order: String },
+        V2 { order: String, tries: u32 },
+    }
+    let stored = Postcard.encode(&Job::V1 { command: "wash".into() }).unwrap();
+    let work: Work = Postcard.decode(&stored).unwrap();
+    assert_eq!(work, Work::V1 { order: "wash".into() });
 }
 
 #[test]

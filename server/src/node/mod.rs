@@ -64,8 +64,6 @@ use running::Running;
 use storage::Storage;
 
 pub(crate) use access::{Caller, Credentials, Protection};
-/// The earlier name of [`Effects`], for programs that still use it.
-pub use effects::Effects as Outside;
 pub use effects::{ClientId, Effects};
 pub use events::{Event, NodeError};
 pub(crate) use health::ShardWait;

@@ -1,7 +1,5 @@
 //! All tests of the server's public side: one program, as each program takes long to build.
 
-#![allow(deprecated, reason = "the earlier calls of the client must keep working")]
-
 mod advertised;
 mod alone;
 mod audit;

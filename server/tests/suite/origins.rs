@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use quorate_client::blocking::Wait;
-use quorate_client::{Client, Consistency, Expected};
+use quorate_client::{Client, Consistency};
 use quorate_protocol::{Durability, Incarnation};
 use quorate_server::disk::RealDisk;
 use quorate_server::offline;
@@ -50,7 +50,7 @@ fn each_restore_of_one_backup_has_higher_revisions_and_nothing_from_an_earlier_c
         let new = connect(&cluster);
         assert_eq!(new.get("key").wait().unwrap().value.unwrap().value, b"saved");
         assert!(set(&new, "new") > lost);
-        assert!(!new.compare_and_set("key", Expected::Revision(lost), "stale").wait().unwrap().applied());
+        assert!(new.set("key", "stale").if_revision(lost).wait().unwrap().is_err());
 
         let mut watch = new.watch_key(b"key").after(token);
         let refusal = watch.next().wait().unwrap().unwrap_err();

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use crate::support::http::get;
 use crate::support::{Cluster, PATIENCE, PROGRAM, Server, client, command, wait_for};
-use quorate_client::{Client, Mutation};
+use quorate_client::Client;
 use quorate_protocol::user::{ANONYMOUS, Right, User, key_of};
 use quorate_server::certificates::{self, Authority, Validity};
 use quorate_server::offline::hex;
@@ -65,8 +65,8 @@ fn no_log_status_or_page_has_a_token_a_private_key_or_data() {
         (key_of("root"), user(&[&root], Right::Administer)),
         (key_of("app"), user(&[&app], Right::Read(b"other/".into()))),
     ];
-    let added = users.iter().map(|(key, value)| Mutation::Set { key, value }).collect();
-    block_on(anyone.batch(added)).unwrap();
+    let added = users.iter().map(|(key, value)| anyone.set(key, value));
+    block_on(anyone.batch_of(added)).unwrap();
     let administrator = connect(1, Some(&root));
     block_on(administrator.delete(key_of(ANONYMOUS))).unwrap();
     block_on(administrator.set("hidden/key", "hidden value")).unwrap();

@@ -10,7 +10,7 @@ use std::process::Command;
 use crate::local;
 use crate::support::{AT_ONCE, Addresses, PATIENCE, PROGRAM, Server, client, command, wait_for};
 use quorate_client::blocking::{Wait, iter};
-use quorate_client::{Acks, Client, Consistency, Error, Expected, Ttl, ValueKind, prefix};
+use quorate_client::{Acks, Client, Consistency, Error, Ttl, ValueKind, prefix};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -265,8 +265,8 @@ fn three_nodes_are_the_cluster_that_they_were_also_the_one_that_was_killed() {
 
         let counter = client.get("counter").wait().unwrap().value.unwrap();
         assert_eq!(counter.revision, revision);
-        let counted = client.compare_and_set("counter", Expected::Revision(revision), "2").wait().unwrap();
-        assert!(counted.applied());
+        let counted = client.set("counter", "2").if_revision(revision).wait().unwrap();
+        assert!(counted.is_ok());
         expected.insert("counter".into(), "2".into());
         let all = client.set("empty", "full").acks(Acks::All).wait().unwrap();
         assert_eq!(all.receipt.holders.len(), 3);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_client::blocking::{Wait, iter};
-use quorate_client::{Client, Error, ErrorKind, Expected, Written, prefix};
+use quorate_client::{Client, Error, ErrorKind, Written, prefix};
 
 use super::load::Call;
 use super::scene::Scene;
@@ -21,7 +21,7 @@ fn key(number: usize) -> String {
 pub(super) async fn make(client: &Client, number: usize, value: &[u8]) -> Result<Written, Error> {
     match number % 2 {
         0 => client.set(key(number), value).await,
-        _ => client.compare_and_set(key(number), Expected::Absent, value).await,
+        _ => Ok(client.set(key(number), value).if_absent().await?.unwrap_or_else(|unmet| unmet.written)),
     }
 }
 
