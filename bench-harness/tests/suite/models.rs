@@ -10,7 +10,7 @@ use crate::support::{PROGRAM, nodes_of, saved, text};
 
 fn models(directory: &Path, arguments: &str) -> Output {
     let mut command = Command::new(PROGRAM);
-    command.arg("styles").args(arguments.split(' '));
+    command.arg("models").args(arguments.split(' '));
     command.arg("--output").arg(directory.join("out")).arg("--data-dir").arg(directory.join("data"));
     command.output().unwrap()
 }

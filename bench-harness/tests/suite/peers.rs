@@ -35,7 +35,7 @@ fn a_peer_that_is_not_installed_names_its_package() {
 fn names_are_read_as_they_are_written() {
     for (kind, stored) in PeerKind::ALL.into_iter().zip(["redis", "postgres", "etcd", "face"]) {
         assert_eq!(kind.to_string().parse(), Ok(kind));
-        assert_eq!(stored.parse(), Ok(kind));
+        assert_eq!(serde_json::from_value::<PeerKind>(stored.into()).unwrap(), kind);
         assert_eq!(serde_json::to_string(&kind).unwrap(), format!("\"{stored}\""));
     }
     let refused = "mysql".parse::<PeerKind>().unwrap_err();

@@ -63,11 +63,11 @@ fn reports_and_plans_of_each_release_open_whole() {
     assert_eq!(changed, std::fs::read_to_string(corrected).unwrap());
 }
 
-/// The flags of each command up to release 0.1.7.
-const FLAGS: [(&str, &str); 11] = [
+/// The flags of each command of release 0.1.7, by their main names.
+const FLAGS: [(&str, &str); 10] = [
     (
         "",
-        "arrivals backlog busy-poll capacity change-quorum clients connect data-dir deadline dry-run \
+        "arrivals backlog busy-poll capacity change-quorum clients connect data-dir dry-run \
          durability duration election-timeout fail-if fault format heartbeat in-flight in-order \
          key-distribution key-size keys leader lease link live output plan probes quorum rate read-from \
          reads repeats replicas resume scenario seed shards slo target timeout tls token-file value-size \
@@ -76,14 +76,13 @@ const FLAGS: [(&str, &str); 11] = [
     (
         "quorums",
         "connect data-dir dry-run durability duration fail-if format key-distribution key-size keys link \
-         live output place quorum rate read-from reads repeats replicas slo tls token-file topology \
+         live output quorum rate read-from reads repeats replicas slo tls token-file topology \
          value-size verbose volume",
     ),
     (
         "scale",
         "capacity data-dir dry-run duration fail-if format keys live output repeats replicas shards verbose",
     ),
-    ("styles", "clock-skew cut data-dir dry-run duration fail-if format keys link live output rate verbose"),
     (
         "models",
         "clock-skew cut data-dir dry-run duration fail-if format keys link live output rate repeats verbose",
@@ -91,13 +90,13 @@ const FLAGS: [(&str, &str); 11] = [
     ("predict", "data-dir format from leader link quorum replicas sync"),
     (
         "compare",
-        "against all alpha arrivals clients connect data-dir deadline durability duration figure format \
+        "against all alpha arrivals clients connect data-dir durability duration format \
          in-flight key-distribution key-size keys metric output probes quorum rate read-from reads repeats \
          replicas seed timeout tolerance value-size volume warmup",
     ),
     (
         "versus",
-        "arrivals clients connect data-dir deadline dry-run durability duration fail-if fault figures format \
+        "arrivals clients connect data-dir dry-run durability duration fail-if fault format \
          in-flight key-distribution key-size keys live output probes quorum rate read-from reads repeats \
          replicas results seed target timeout update value-size verbose warmup",
     ),

@@ -143,13 +143,13 @@ fn the_result_of_a_write_counts_although_nobody_reads_it() {
 #[ignore = "slow: waits for real timeouts"]
 fn the_errors_of_a_hand_over_tell_what_to_do() {
     let (configured, _refused) = always(Refusal::BadRequest("the leader is configured".into()));
-    assert!(error(&quorate(&configured, &["hand-over"]).code(1)).contains("configured"));
+    assert!(error(&quorate(&configured, &["transfer-leader"]).code(1)).contains("configured"));
     let (alone, _refused) = always(Refusal::NotReady("no other node became leader".into()));
-    assert!(error(&ends_with(4, &alone, &["hand-over"])).contains("no other node became leader"));
+    assert!(error(&ends_with(4, &alone, &["transfer-leader"])).contains("no other node became leader"));
     let silent = Fake::start();
     let hanging = crate::fake::cluster::cluster(3, 2);
     hanging.lock().hangs_at_change = true;
-    let unknown = error(&ends_with(5, &hanging.address, &["hand-over"]));
+    let unknown = error(&ends_with(5, &hanging.address, &["transfer-leader"]));
     assert!(
         unknown.contains("`quorate status` shows which node leads") && !unknown.contains("read the key"),
         "{unknown}"
@@ -159,8 +159,8 @@ fn the_errors_of_a_hand_over_tell_what_to_do() {
         unknown.contains("which nodes are not admitted") && !unknown.contains("read the key"),
         "{unknown}"
     );
-    quorate(&nobody(), &["hand-over", "--to", "0"]).code(2);
-    quorate(&nobody(), &["hand-over", "--to", "64"]).code(2);
+    quorate(&nobody(), &["transfer-leader", "--to", "0"]).code(2);
+    quorate(&nobody(), &["transfer-leader", "--to", "64"]).code(2);
 }
 
 #[test]
@@ -173,10 +173,10 @@ fn exit_codes_tell_errors_apart() {
     let (overloaded, _refused) = always(Refusal::Overloaded("too much".into()));
     ends_with(4, &overloaded, &["set", "a", "1"]);
     let (behind, _refused) = always(Refusal::Behind { applied: 3 });
-    let behind = ends_with(4, &behind, &["get", "a", "--read", "session", "--token", "q1-1-4"]);
+    let behind = ends_with(4, &behind, &["get", "a", "--read", "session", "--position", "q1-1-4"]);
     assert!(error(&behind).contains("up to entry 3") && error(&behind).contains("--timeout"));
     let (lost, _refused) = always(Refusal::TokenLost);
-    ends_with(1, &lost, &["get", "a", "--read", "session", "--token", "q1-1-4"]);
+    ends_with(1, &lost, &["get", "a", "--read", "session", "--position", "q1-1-4"]);
     let (full, _refused) = always(Refusal::Blocked(Obstacle::DiskFull));
     ends_with(1, &full, &["set", "a", "1"]);
     let silent = Fake::start();
@@ -193,7 +193,7 @@ fn exit_codes_tell_errors_apart() {
     let no_token = ends_with(2, &gone, &["get", "a", "--read", "session"]);
     assert!(String::from_utf8_lossy(&no_token.get_output().stderr).contains("--position"));
     for read in [["--read", "local"].as_slice(), &["--read", "linearizable"], &[]] {
-        let unused = ends_with(2, &gone, &[&["get", "a", "--token", "q1-1-4"], read].concat());
+        let unused = ends_with(2, &gone, &[&["get", "a", "--position", "q1-1-4"], read].concat());
         assert!(error(&unused).contains("add --read session"), "a token is not passed over in silence");
     }
 }

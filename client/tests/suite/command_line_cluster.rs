@@ -117,7 +117,7 @@ fn a_token_goes_from_a_write_to_a_session_read_at_each_replica(cluster: &TestClu
     let index = |token: &str| token.parse::<SessionToken>().unwrap().index();
     for node in cluster.nodes() {
         let address = cluster.address(node).unwrap();
-        let read = ["--read", "session", "--token", token];
+        let read = ["--read", "session", "--position", token];
         for command in [["get", "a"].as_slice(), &["scan"], &["export"]] {
             let found = quorate(&address, &[command, &read].concat()).printed();
             assert!(found.trim_end().ends_with('1'), "{found}");
@@ -181,10 +181,13 @@ fn a_hand_over_names_the_new_leader(cluster: &TestCluster) {
     let servers = servers(cluster);
     // If another election follows at once, the command cannot name the leader.
     wait_for("the text names the leader", || {
-        quorate(&servers, &["hand-over"]).printed().starts_with("leadership transferred: node ").then_some(())
+        quorate(&servers, &["transfer-leader"])
+            .printed()
+            .starts_with("leadership transferred: node ")
+            .then_some(())
     });
     wait_for("the leader that is named leads in that term", || {
-        let told = json(quorate(&servers, &["hand-over", "--format", "json"]));
+        let told = json(quorate(&servers, &["transfer-leader", "--format", "json"]));
         let nodes = json(quorate(&servers, &["status", "--format", "json"]));
         let leads = |node: &&Json| node["role"] == "leader" && node["term"] == told["term"];
         let leader = nodes.as_array().unwrap().iter().find(leads)?;

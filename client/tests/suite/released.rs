@@ -343,24 +343,23 @@ fn a_load_is_described_as_before() {
     }
 }
 
-/// The flags of each command up to release 0.1.7, beside those that every command takes.
-const FLAGS: [(&str, &str); 25] = [
+/// The flags of each command of release 0.1.7 by their main names, beside those that every command takes.
+const FLAGS: [(&str, &str); 24] = [
     ("", "read version"),
     ("set", "acks if-absent if-present if-revision if-value keep-ttl progress ttl"),
-    ("get", "position raw read token"),
+    ("get", "position raw read"),
     ("delete", "acks dry-run if-absent if-present if-revision if-value prefix"),
     ("ttl", ""),
     ("increment", "ttl"),
     ("cas", "acks revision"),
-    ("scan", "keys-only limit position read reverse token"),
+    ("scan", "keys-only limit position read reverse"),
     ("watch", "after count key with-current"),
     ("lock", "no-wait ttl wait"),
-    ("export", "position read token"),
+    ("export", "position read"),
     ("import", "dry-run from-redis if-absent redis-cluster-node redis-password-file redis-user skip-bad"),
     ("status", "verbose"),
     ("wait", "may-stop up within"),
     ("admit", ""),
-    ("hand-over", "to"),
     ("transfer-leader", "to"),
     ("members", "dry-run"),
     ("quorum", "dry-run"),

@@ -412,7 +412,7 @@ fn the_shards_that_are_up_learn_of_new_members_while_another_is_down() {
 fn a_change_of_one_cluster_needs_its_number_unless_all_addresses_are_its_own() {
     let [mut first, second]: [_; 2] = builder(3).start_shards(2).unwrap().try_into().unwrap();
     let both = [&first, &second].map(|cluster| cluster.address(node(1)).unwrap()).join(",");
-    waits("", &both, "hand-over", 2, &["--shard N"]);
+    waits("", &both, "transfer-leader", 2, &["--shard N"]);
     first.kill(node(1)).unwrap();
     for line in ["members remove 1", "quorum 3", "admit 1"] {
         waits("", &both, line, 2, &["--shard N"]);

@@ -46,8 +46,7 @@ pub struct Compare {
     pub tolerance: f64,
     /// Compare only these metrics, such as writes/s,p95,failed [default: rates, latency, lag, failures and
     /// resources]
-    #[arg(long = "metric", visible_alias = "figure")]
-    #[arg(value_name = "NAME,…", value_delimiter = ',')]
+    #[arg(long = "metric", value_name = "NAME,…", value_delimiter = ',')]
     pub figure: Vec<Figure>,
     /// What is printed
     #[arg(long, value_enum, default_value_t = CompareFormat::Table)]

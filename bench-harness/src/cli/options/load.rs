@@ -71,8 +71,8 @@ pub struct LoadOptions {
     pub key_distribution: Distribution,
 
     /// How long a call may take before its outcome counts as unknown
-    #[arg(long = "timeout", visible_alias = "deadline")]
-    #[arg( value_name = "T", default_value = "5s", value_parser = parse_duration, help_heading = "Load")]
+    #[arg(long = "timeout", value_name = "T", default_value = "5s", value_parser = parse_duration)]
+    #[arg(help_heading = "Load")]
     pub deadline: Duration,
 
     /// How long each run lasts: 10s, 500ms, 1m30s

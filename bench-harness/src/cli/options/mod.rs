@@ -173,9 +173,6 @@ pub enum Command {
     /// Measure one leader, multi-leader and leaderless replication
     ///
     /// This takes 100 s, with three emulated sites.
-    ///
-    /// `styles` is another name of this command.
-    #[command(name = "models", alias = "styles")]
     Models(Models),
     /// Predict what a cluster survives, and how long its writes take
     Predict(Predict),
@@ -390,20 +387,6 @@ mod tests {
 
     pub(super) fn plan_of(line: &str) -> Result<Plan, String> {
         options_of(line)?.measure.plan(0).map_err(|failure| failure.to_string())
-    }
-
-    #[test]
-    fn released_names_mean_the_same_as_the_new_ones() {
-        for lines in [
-            ["--deadline 1s --target face", "--timeout 1s --target proxy"],
-            ["quorums --place zones", "quorums --topology zones"],
-            ["compare a --figure writes_per_s", "compare a --metric writes_per_s"],
-            ["versus --figures", "versus --results"],
-            ["styles", "models"],
-        ] {
-            let [released, new] = lines.map(|line| format!("{:?}", options_of(line).unwrap()));
-            assert_eq!(released, new);
-        }
     }
 
     #[test]

@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn what_the_user_has_chosen_stays() {
-        let own = case("--scenario overload --volume cloud --rate 9 --deadline 5s --in-flight 1");
+        let own = case("--scenario overload --volume cloud --rate 9 --timeout 5s --in-flight 1");
         assert_eq!((own.links.len(), own.load.deadline.as_secs(), own.load.in_flight), (0, 5, 1));
         assert_eq!(case("--scenario overload --link 2=5ms").links[1].link.to_string(), "5ms,1MB/s");
         assert!(plan_of("--scenario overload --volume cloud").unwrap_err().contains("needs a --rate"));

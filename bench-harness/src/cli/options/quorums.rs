@@ -86,8 +86,7 @@ pub struct QuorumSweep {
 
     /// Where the nodes are: machine, zones, regions, slow-disk, or a name with the delay to each follower, each
     /// way, such as atlantic=1ms/40ms [default: the first four; only machine with --fail-if; none with --link]
-    #[arg(long = "topology", visible_alias = "place")]
-    #[arg(value_name = "NAME,…", value_delimiter = ',', help_heading = "Cluster")]
+    #[arg(long = "topology", value_name = "NAME,…", value_delimiter = ',', help_heading = "Cluster")]
     pub place: Vec<Topology>,
 
     /// A topology of your own: delay and rate of the links to and from a node, each way, such as 3=5ms±1ms; give it

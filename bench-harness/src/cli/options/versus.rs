@@ -49,7 +49,7 @@ pub struct Versus {
 
     /// Measure writes, reads, disk, memory and restart beside Redis, in about 20 minutes; changes the default
     /// of --keys to 2000000
-    #[arg(long = "results", visible_alias = "figures", help_heading = "Plan")]
+    #[arg(long = "results", help_heading = "Plan")]
     pub figures: bool,
 
     /// How many new clusters of each system are measured, in alternating order; each for 4s after 500ms,

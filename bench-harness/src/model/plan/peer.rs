@@ -24,7 +24,7 @@ impl PeerKind {
     /// All peers.
     pub const ALL: [Self; 4] = [Self::Redis, Self::Postgres, Self::Etcd, Self::Proxy];
 
-    /// The name of the proxy in JSON and CSV. The command line takes it, too.
+    /// The name of the proxy in JSON and CSV.
     pub(crate) const STORED_PROXY: &str = "face";
 
     /// The store's name on the command line. Except for the proxy, it is also the name of its cargo feature.
@@ -68,8 +68,7 @@ impl FromStr for PeerKind {
     /// Parses the name of a store. The error tells the user which names there are.
     fn from_str(text: &str) -> Result<Self, String> {
         let names = Self::ALL.map(Self::name);
-        let kind = Self::ALL.into_iter().find(|kind| kind.name() == text);
-        kind.or((text == Self::STORED_PROXY).then_some(Self::Proxy)).ok_or_else(|| {
+        Self::ALL.into_iter().find(|kind| kind.name() == text).ok_or_else(|| {
             format!("{text:?} is not a system that can be measured: write one of {}", names.join(", "))
         })
     }

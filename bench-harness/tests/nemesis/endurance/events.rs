@@ -29,7 +29,7 @@ const ALL: [Event; 11] = [
     Event { name: "restart", act: restart },
     Event { name: "crash", act: crash },
     Event { name: "failover", act: failover },
-    Event { name: "hand-over", act: transfer_leadership },
+    Event { name: "transfer-leader", act: transfer_leadership },
     Event { name: "pause", act: pause },
     Event { name: "long absence", act: long_absence },
     Event { name: "backup", act: backup },
@@ -89,7 +89,7 @@ fn failover(deployment: &mut Deployment<'_>, rng: &mut Rng) -> Result<()> {
 
 fn transfer_leadership(deployment: &mut Deployment<'_>, rng: &mut Rng) -> Result<()> {
     let node = node_except(&[leader(deployment)?], rng);
-    deployment.change_leader(|deployment| deployment.administer(&format!("hand-over --to {node}")))
+    deployment.change_leader(|deployment| deployment.administer(&format!("transfer-leader --to {node}")))
 }
 
 /// A follower keeps its connections and reads nothing, so the leader's buffers for it fill.

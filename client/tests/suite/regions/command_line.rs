@@ -17,7 +17,7 @@ use crate::programs::{Program, quorate, servers, wait_for};
 use crate::proxy::{Network, Proxy};
 use crate::shards::builder;
 
-/// A running `quorate regions exchange`. Dropping it kills it.
+/// A running `quorate regions replicate`. Dropping it kills it.
 pub(super) struct Replicator {
     child: Child,
     log: NamedTempFile,

@@ -72,7 +72,7 @@ fn regions() -> (TempDir, [Region; 2]) {
 fn a_replicator_says_once_that_its_token_is_refused_and_takes_a_new_one_without_a_restart() {
     let (_credentials, [eu, us]) = &regions();
     us.give("token", &us.run("users add reader --read s/"));
-    let replicator = Replicator::start(eu.command(&eu.admin, "regions exchange"));
+    let replicator = Replicator::start(eu.command(&eu.admin, "regions replicate"));
     replicator.says("'quorate users allow reader --admin'");
     us.give("token", &eu.admin);
     let shown = eu.run("regions");

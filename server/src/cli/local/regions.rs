@@ -36,7 +36,7 @@ impl Regions {
             .args((1..).zip(clusters).map(|(at, cluster)| format!("r{at}={}", cluster.servers())));
         let replicator = |cluster: &Cluster| {
             let log = cluster.group.path(data, "exchange.log");
-            Process::new(format!("the replicator of {}", cluster.group), command(cluster, "exchange"), log)
+            Process::new(format!("the replicator of {}", cluster.group), command(cluster, "replicate"), log)
         };
         let advice = format!(
             "The regions share the keys that begin with {PREFIX}. Try:\n  quorate set {PREFIX}greeting hello\n  \

@@ -384,9 +384,7 @@ pub(super) enum Command {
     /// reached, a follower passes the request on.
     ///
     /// JSON has `term` and `leader`, which is null if no node could name it.
-    ///
-    /// `hand-over` is another name of this command.
-    #[command(name = "transfer-leader", alias = "hand-over")]
+    #[command(name = "transfer-leader")]
     HandOver {
         /// The number of the new leader [default: the follower with the most complete log]
         #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u8).range(1..))]
@@ -502,7 +500,7 @@ pub(super) struct Freshness {
     pub(super) read: ReadConsistency,
     /// For `--read session`: the `token` that an earlier command printed with `--format json`. The read sees
     /// at least what that command has seen
-    #[arg(long = "position", visible_alias = "token", value_name = "POSITION")]
+    #[arg(long = "position", value_name = "POSITION")]
     #[arg(required_if_eq("read", "session"))]
     pub(super) token: Option<SessionToken>,
 }

@@ -56,7 +56,7 @@ const SCAN_PAGE_ITEMS: usize = 1000;
 /// The default time limit of `transfer-leader`. It outlasts a transfer in an overload, and the election.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Advice for the user if the outcome of `hand-over` or `admit` is unknown.
+/// Advice for the user if the outcome of `transfer-leader` or `admit` is unknown.
 const ASK_STATUS: &str = "`quorate status` shows which node leads, and which nodes are not admitted";
 
 /// Runs the command line.
@@ -329,7 +329,7 @@ fn print_reference(reference: &Reference, out: &mut impl Write) -> Result<(), Fa
     Ok(out.write_all(&text.map_err(|message| Failure::new(Exit::WrongUse, message))?)?)
 }
 
-/// Converts an error of `hand-over` or `admit`. If the outcome is unknown, the user cannot find it out by
+/// Converts an error of `transfer-leader` or `admit`. If the outcome is unknown, the user cannot find it out by
 /// reading a key, so the message advises `quorate status`.
 fn change_failure(error: Error) -> Failure {
     match exit_of(&error) {

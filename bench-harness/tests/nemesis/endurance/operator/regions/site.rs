@@ -131,7 +131,7 @@ impl<'a> Site<'a> {
                 Some(Ok(None))
             ) {
                 self.replicators[at] =
-                    Some(self.spawn(self.quorate(at, "regions exchange"), &format!("{name}-exchange"))?);
+                    Some(self.spawn(self.quorate(at, "regions replicate"), &format!("{name}-exchange"))?);
             }
         }
         Ok(())

@@ -25,8 +25,8 @@ pub(in crate::cli) fn parse(arguments: Vec<OsString>) -> Result<Arguments, clap:
                 .map_or_else(|| Err(familiar::advised(error, &arguments)), parse)
         }
         Err(error) if error.kind() == ErrorKind::DisplayHelp => with_help_as_data(arguments).ok_or(error),
-        // The user has given an access token where none belongs, for example to `--token`, which takes
-        // positions. The error would print this secret, so replace the error.
+        // The user has given an access token where none belongs, for example to `--position`.
+        // The error would print this secret, so replace the error.
         Err(error) if has_token(&error.to_string()) => {
             let mut command = quorate_command_line::arguments::command::<Arguments>();
             Err(command.error(ErrorKind::InvalidValue, token::MISPLACED))
@@ -171,11 +171,24 @@ mod tests {
     fn no_error_shows_the_token_of_a_user() {
         let token = &*format!("app.{}z", "Z".repeat(42));
         for wrong in
-            [&["get", "k", "--token", token][..], &["get", "k", token], &["status", "--servers", token]]
+            [&["get", "k", "--position", token][..], &["get", "k", token], &["status", "--servers", token]]
         {
             let arguments = ["quorate"].iter().chain(wrong).map(OsString::from).collect();
             let said = parse(arguments).unwrap_err().to_string();
             assert!(said.contains("--token-file FILE") && !said.contains(&token[4..]), "{said}");
+        }
+    }
+
+    #[test]
+    fn a_secret_after_the_unknown_flag_token_is_neither_taken_nor_shown() {
+        for command in ["get k", "get", "get k --read session", "scan", "export", "set k v", "set", ""] {
+            for flag in ["--token SECRET", "--token=SECRET"] {
+                let line = format!("quorate {command} {flag}");
+                let error = parse(line.split_whitespace().map(OsString::from).collect()).unwrap_err();
+                let said = error.to_string();
+                assert_eq!(error.kind(), ErrorKind::UnknownArgument, "{line}: {said}");
+                assert!(said.contains("'--token'") && !said.contains("SECRET"), "{line}: {said}");
+            }
         }
     }
 

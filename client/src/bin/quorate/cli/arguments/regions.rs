@@ -71,9 +71,6 @@ pub(in crate::cli) enum RegionsCommand {
     ///
     /// Each region needs one replicator, near its nodes; a second one does no harm. It keeps no state, finds new
     /// regions by itself, and tries again after each failure.
-    ///
-    /// `exchange` is another name of this command.
-    #[command(name = "replicate", alias = "exchange")]
     Replicate,
     /// Print the writes that have lost against one in another region, the oldest first
     ///
