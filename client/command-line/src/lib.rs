@@ -12,6 +12,7 @@
 //! - [`message`] writes to standard error, and ignores failures to write.
 //! - [`parent`] ends the processes of `quorate-server local` together with it.
 //! - [`platform`] has the calls that only Linux has.
+//! - [`process`] reads the parent and the counters of a process.
 //! - [`reference`](mod@reference) prints completions for shells and pages for `man`.
 //! - [`size`] writes numbers of bytes with their units.
 //! - [`wrap`] breaks text into lines.
@@ -30,6 +31,7 @@ pub mod message;
 pub mod parent;
 #[cfg(unix)]
 pub mod platform;
+pub mod process;
 pub mod reference;
 pub mod size;
 pub mod text;

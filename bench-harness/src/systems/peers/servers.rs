@@ -25,6 +25,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use futures_lite::FutureExt;
+use quorate_command_line::process::Stat;
 use rustix::process::{Pid, Signal, kill_process};
 use smol::Timer;
 
@@ -334,17 +335,7 @@ fn exists(process: u32) -> bool {
 /// The parent process of every process on this machine. They are sorted, so that two lists of the same descendants
 /// are equal.
 fn parents() -> BTreeMap<u32, u32> {
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let numbers = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    numbers.filter_map(|process: u32| Some((process, parent(process)?))).collect()
-}
-
-fn parent(process: u32) -> Option<u32> {
-    let line = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // The line has the process name in parentheses, and the name may contain any character. The state and the
-    // parent's process id follow the name.
-    let (_, after_name) = line.rsplit_once(')')?;
-    after_name.split_whitespace().nth(1)?.parse().ok()
+    Stat::all().map(|process| (process.id, process.parent)).collect()
 }
 
 fn with_descendants(root: u32, parents: &BTreeMap<u32, u32>) -> Vec<u32> {
@@ -372,7 +363,6 @@ mod tests {
     #[test]
     fn a_process_knows_its_parent() {
         let own = std::process::id();
-        assert_eq!(parent(own), Some(std::os::unix::process::parent_id()));
-        assert_eq!(parents().get(&own).copied(), parent(own));
+        assert_eq!(parents().get(&own), Some(&std::os::unix::process::parent_id()));
     }
 }

@@ -5,6 +5,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use quorate_command_line::process::Stat;
+
 use crate::model::report::Usage;
 
 use super::{read, seconds};
@@ -24,20 +26,6 @@ pub struct Sample {
     io: Option<Io>,
     /// Context switches of each running thread. When a thread ends, its count is lost.
     switches: BTreeMap<u32, Switches>,
-}
-
-/// Values from `/proc/PID/stat`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Stat {
-    user_ticks: u64,
-    system_ticks: u64,
-    /// The times of children that have ended, and that the process has waited for.
-    reaped_user_ticks: u64,
-    reaped_system_ticks: u64,
-    threads: u64,
-    /// Time at which the process started. Two samples with the same process id but different start times are
-    /// from different processes.
-    start_ticks: u64,
 }
 
 /// Values from `/proc/PID/status`.
@@ -67,7 +55,7 @@ impl Sample {
     pub fn of(id: u32) -> Option<Self> {
         Some(Self {
             id,
-            stat: Stat::parse(&read(&format!("/proc/{id}/stat"))?)?,
+            stat: Stat::of(id).filter(|stat| !stat.has_ended)?,
             memory: Memory::parse(&read(&format!("/proc/{id}/status"))?)?,
             io: read(&format!("/proc/{id}/io")).and_then(|text| Io::parse(&text)),
             switches: switches_by_thread(id),
@@ -187,28 +175,6 @@ fn hundredths(number: f64) -> f64 {
     (number * 100.0).round() / 100.0
 }
 
-impl Stat {
-    /// Parses the content of `/proc/PID/stat`. None if the text is malformed, or if the process has ended,
-    /// even if its parent has not yet waited for it.
-    fn parse(stat: &str) -> Option<Self> {
-        // The process name in parentheses may itself contain spaces and parentheses.
-        let (_, after_name) = stat.rsplit_once(')')?;
-        let fields: Vec<_> = after_name.split_whitespace().collect();
-        let has_ended = matches!(*fields.first()?, "Z" | "X");
-        // Fields are numbered as in proc(5), where the state is field 3.
-        let field = |number: usize| fields.get(number - 3)?.parse().ok();
-        let stat = Self {
-            user_ticks: field(14)?,
-            system_ticks: field(15)?,
-            reaped_user_ticks: field(16)?,
-            reaped_system_ticks: field(17)?,
-            threads: field(20)?,
-            start_ticks: field(22)?,
-        };
-        (!has_ended).then_some(stat)
-    }
-}
-
 impl Memory {
     fn parse(status: &str) -> Option<Self> {
         let bytes = |name| number(status, name).map(|kibibytes| kibibytes * 1024);
@@ -262,6 +228,9 @@ fn number(text: &str, name: &str) -> Option<u64> {
 #[cfg(test)]
 pub(super) mod tests {
     use std::io::Write;
+    use std::process::Command;
+
+    use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
     use super::*;
 
@@ -275,7 +244,7 @@ pub(super) mod tests {
     fn sample(id: u32, user_ticks: u64) -> Sample {
         Sample {
             id,
-            stat: Stat { user_ticks, ..Stat::parse(STAT).unwrap() },
+            stat: Stat { user_ticks, ..Stat::parse(STAT.as_bytes()).unwrap() },
             memory: Memory::parse(STATUS).unwrap(),
             io: Io::parse(IO),
             switches: BTreeMap::from([(id, Switches::parse(STATUS).unwrap())]),
@@ -296,15 +265,6 @@ pub(super) mod tests {
 
     #[test]
     fn counters_are_read_from_the_kernels_files() {
-        let stat = Stat {
-            user_ticks: 250,
-            system_ticks: 75,
-            reaped_user_ticks: 9,
-            reaped_system_ticks: 8,
-            threads: 3,
-            start_ticks: 57_922,
-        };
-        assert_eq!(Stat::parse(STAT), Some(stat));
         assert_eq!(Memory::parse(STATUS), Some(Memory { rss_bytes: 200 << 10, rss_peak_bytes: 300 << 10 }));
         assert_eq!(Switches::parse(STATUS), Some(Switches { voluntary: 150, involuntary: 545 }));
         assert_eq!(Io::parse(IO), Some(Io { storage_write_bytes: 8_192, write_call_bytes: 5_000 }));
@@ -312,8 +272,6 @@ pub(super) mod tests {
 
     #[test]
     fn what_is_incomplete_is_no_sample() {
-        assert_eq!(Stat::parse(""), None);
-        assert_eq!(Stat::parse("4711 (node) S 1 4711"), None);
         assert_eq!(Memory::parse("Name:\tkthreadd\n"), None);
         assert_eq!((Io::parse("wchar: 5\n"), Switches::parse("")), (None, None));
         assert!(Sample::of(std::process::id()).is_some() && Sample::of(u32::MAX).is_none());
@@ -321,7 +279,12 @@ pub(super) mod tests {
 
     #[test]
     fn a_process_that_has_ended_has_no_counters() {
-        assert_eq!(Stat::parse(&STAT.replace(" R) S ", " R) Z ")), None);
+        let mut child = Command::new("true").spawn().unwrap();
+        // This waits for its end, and leaves it a zombie.
+        waitid(WaitId::Pid(Pid::from_child(&child)), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT).unwrap();
+        assert!(Stat::of(child.id()).unwrap().has_ended);
+        assert_eq!(Sample::of(child.id()), None);
+        child.wait().unwrap();
     }
 
     #[test]

@@ -4,7 +4,8 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{self, ExitStatus};
 use std::{fs, io};
 
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, wait};
+use quorate_command_line::process::Stat;
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
 
 /// Shells add this to the number of the signal that has ended a program.
 pub(super) const SIGNALLED: u8 = 128;
@@ -39,13 +40,13 @@ pub(super) fn reap(child: Pid, status: &mut Option<ExitStatus>) -> bool {
 
 /// Sends a signal to all descendants, parents first. It misses those that run as another user, or start meanwhile.
 pub(super) fn signal_descendants(signal: Signal) {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let mut others: Vec<_> =
-        entries.filter_map(|entry| Process::parse(&fs::read(entry.path().join("stat")).ok()?)).collect();
-    let mut parents = vec![getpid()];
+    let mut others: Vec<_> = Stat::all().collect();
+    let mut parents = vec![process::id()];
     while let Some(next) = parents.pop() {
         for child in others.extract_if(.., |other| other.parent == next) {
-            let _ = kill_process(child.id, signal);
+            if let Some(id) = Pid::from_raw(child.id.cast_signed()) {
+                let _ = kill_process(id, signal);
+            }
             parents.push(child.id);
         }
     }
@@ -53,36 +54,5 @@ pub(super) fn signal_descendants(signal: Signal) {
 
 /// Whether a process has made its own group. `getpgid` of rustix cannot return a group of another PID namespace.
 pub(super) fn leads_group(id: Pid) -> bool {
-    let stat = fs::read(format!("/proc/{id}/stat")).unwrap_or_default();
-    Process::parse(&stat).is_some_and(|process| process.group == Some(id))
-}
-
-#[derive(PartialEq, Eq, Debug)]
-struct Process {
-    id: Pid,
-    parent: Pid,
-    group: Option<Pid>,
-}
-
-impl Process {
-    /// Reads `/proc/PID/stat`, which begins with `PID (NAME) STATE PARENT GROUP`. The name may have any bytes.
-    fn parse(stat: &[u8]) -> Option<Self> {
-        let stat = String::from_utf8_lossy(stat);
-        let pid = |text: &str| Pid::from_raw(text.parse::<u32>().ok()?.try_into().ok()?);
-        let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(1).map(pid);
-        Some(Self { id: pid(stat.split_once(' ')?.0)?, parent: fields.next()??, group: fields.next()? })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_name_of_a_process_does_not_hide_its_parent() {
-        let pid = |pid| Pid::from_raw(pid).unwrap();
-        let process = Process { id: pid(12), parent: pid(34), group: Some(pid(56)) };
-        assert_eq!(Process::parse(b"12 (a) S 7 \xff) R 34 56 12 0"), Some(process));
-        assert_eq!(Process::parse(b"1 (init) S 0 1 1 0"), None);
-    }
+    Stat::of(id.as_raw_pid().cast_unsigned()).is_some_and(|process| process.group == process.id)
 }
