@@ -1,6 +1,6 @@
 //! The parts of the command line that all Quorate programs share.
 //!
-//! - [`text`] reads text files in any common encoding.
+//! - [`text`] reads text files in UTF-8 or UTF-16.
 //! - [`arguments`] parses the command line and environment variables.
 //! - [`database`] says where the keys of each Redis database are.
 //! - [`escapes`] writes keys and values as text, and reads them.

@@ -1,14 +1,16 @@
-//! Reads text files in common encodings, and with any line ends.
+//! Reads text files in UTF-8 or UTF-16, and with any line ends.
 //!
-//! Editors, spreadsheets and shells save the same text in different ways: with or without a byte-order mark,
-//! as UTF-8 or UTF-16, and with line ends of Unix, Windows or old Macs. All of these are converted to UTF-8
-//! with `\n` after each line. Text in other encodings is refused, because its letters could only be guessed.
+//! Editors, spreadsheets and shells save the same text in different ways: as UTF-8 with or without a byte-order
+//! mark, as UTF-16 with one, and with line ends of Unix, Windows or old Macs. Only the mark decides the encoding.
+//! Text in other encodings is refused, because its letters could only be guessed.
 //!
 //! [`read`] is for whole files, and [`Decoder`] for text that arrives in pieces.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
+
+use encoding_rs::{DecoderResult, Encoding, UTF_8};
 
 /// Why a text cannot be read. The message is one line, and says what to change.
 #[derive(Debug, thiserror::Error)]
@@ -22,18 +24,17 @@ pub enum TextError {
         /// The allowed length.
         bytes_max: u64,
     },
-    /// The text is UTF-32.
-    #[error("the text is saved as UTF-32: save it as UTF-8")]
-    Utf32,
     /// The text is UTF-16 with an invalid character.
     #[error("the text is saved as UTF-16, and damaged at line {line}: save it as UTF-8")]
     Utf16 {
         /// The number of the line, counted from 1.
         line: u64,
     },
-    /// A part of the text is UTF-16, and another part is not. Shells make such files when they append text.
-    #[error("line {line}: the text changes between UTF-16 and another encoding: save all of it as UTF-8")]
-    Mixed {
+    /// The text has zero bytes between its letters.
+    #[error(
+        "line {line}: there are zero bytes, as in UTF-32 or in UTF-16 without a byte-order mark: save all of the text as UTF-8"
+    )]
+    ZeroBytes {
         /// The number of the line, counted from 1.
         line: u64,
     },
@@ -72,7 +73,7 @@ pub fn read(path: &Path, bytes_max: u64) -> Result<String, TextError> {
     decode(&bytes)
 }
 
-/// Decodes the bytes of a whole file.
+/// Decodes the bytes of a whole file, and changes its line ends to `\n`.
 ///
 /// # Errors
 ///
@@ -82,11 +83,10 @@ pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
     let mut text = Vec::with_capacity(bytes.len());
     decoder.decode(bytes, &mut text)?;
     decoder.finish(&mut text)?;
-    let line_at =
-        |text: &[u8], at: usize| 1 + text[..at].iter().filter(|byte| **byte == b'\n').count() as u64;
-    // In UTF-16, a zero byte follows each ASCII character. Other text has no zero bytes.
+    unify_line_ends(&mut text);
+    let line_at = |text: &[u8], at: usize| 1 + newlines(&text[..at]);
     if let Some(at) = text.windows(3).position(|three| matches!(three, [0, 1..=0x7F, 0])) {
-        return Err(TextError::Mixed { line: line_at(&text, at) });
+        return Err(TextError::ZeroBytes { line: line_at(&text, at) });
     }
     String::from_utf8(text).map_err(|error| {
         let at = error.utf8_error().valid_up_to();
@@ -95,6 +95,23 @@ pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
         let line = line_at(valid, at);
         TextError::NotUtf8 { line, error: NotUtf8 { column: at - line_start + 1, byte: rest[0] } }
     })
+}
+
+/// Changes `\r\n` and `\r` to `\n`.
+fn unify_line_ends(text: &mut Vec<u8>) {
+    let mut was_return = false;
+    text.retain_mut(|byte| {
+        let is_second_half = was_return && *byte == b'\n';
+        was_return = *byte == b'\r';
+        if was_return {
+            *byte = b'\n';
+        }
+        !is_second_half
+    });
+}
+
+fn newlines(text: &[u8]) -> u64 {
+    text.iter().filter(|byte| **byte == b'\n').count() as u64
 }
 
 /// Returns the bytes of a line as text.
@@ -140,184 +157,84 @@ pub fn stray(line: &str) -> Option<String> {
 
 /// Converts the bytes of a file to UTF-8, piece by piece.
 ///
-/// UTF-16 is converted. All other bytes stay as they are, except that line ends become `\n`, and a byte-order
-/// mark is removed. So the result may not be valid UTF-8: check its lines with [`utf8`].
-#[derive(Debug, Default)]
+/// A byte-order mark is removed, and UTF-16 after its mark is converted. All other bytes stay as they are, so
+/// that a caller can skip a line that is not UTF-8: check each line with [`utf8`].
+#[derive(Default)]
 pub struct Decoder {
-    encoding: Option<Encoding>,
-    /// Bytes that cannot be decoded yet: the first part of a byte-order mark or of a character.
-    waiting: Vec<u8>,
-    /// The first half of a UTF-16 character that has two halves (a surrogate pair).
-    high_surrogate: Option<u16>,
-    /// The last two units of a UTF-16 text so far.
-    last_units: [u16; 2],
-    was_return: bool,
-    keeps_line_ends: bool,
-    lines: u64,
+    /// The first bytes of the file, while they may still become a byte-order mark.
+    start: Vec<u8>,
+    state: State,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Encoding {
-    Utf8,
-    Utf16LittleEndian,
-    Utf16BigEndian,
+#[derive(Default)]
+enum State {
+    #[default]
+    BeforeMark,
+    Unchanged,
+    Utf16 {
+        decoder: encoding_rs::Decoder,
+        lines: u64,
+    },
 }
 
-/// The number of bytes that are needed to recognise the encoding.
-const MARK_BYTES: usize = 4;
-
-/// The bytes of `\r\n`, read as UTF-16. Unicode has no such character.
-const NARROW_LINE_END: char = '\u{0A0D}';
-
-/// The full stops of Indian scripts. In UTF-16, their bytes look like a letter and a tab.
-const DANDAS: [u16; 2] = [0x0964, 0x0965];
+/// The length of the longest byte-order mark.
+const MARK_BYTES_MAX: usize = 3;
 
 impl Decoder {
-    /// Creates a decoder that does not change line ends. Its caller decides what ends a line.
-    pub fn keeping_line_ends() -> Self {
-        Self { keeps_line_ends: true, ..Self::default() }
-    }
-
     /// Decodes the next bytes of a file, and appends the text to `text`.
     ///
     /// # Errors
     ///
-    /// Fails if the file is UTF-32, invalid UTF-16, or a mix of encodings. The decoder cannot be used after that.
+    /// Fails if the file is invalid UTF-16. The decoder cannot be used after that.
     pub fn decode(&mut self, bytes: &[u8], text: &mut Vec<u8>) -> Result<(), TextError> {
-        if self.encoding == Some(Encoding::Utf8) {
-            self.utf8(bytes, text);
-            return Ok(());
-        }
-        self.waiting.extend_from_slice(bytes);
-        if self.encoding.is_none() && self.waiting.len() < MARK_BYTES && !self.is_plain() {
-            return Ok(());
-        }
-        self.decode_waiting(text)
+        self.decode_piece(bytes, text, false)
     }
 
-    /// Must be called at the end of a file. Decodes the last bytes, which [`decode`](Self::decode) has kept
+    /// Must be called once, at the end of a file. Decodes the last bytes, which [`decode`](Self::decode) has kept
     /// because it expected more.
     ///
     /// # Errors
     ///
-    /// Fails if the file ends within a UTF-16 character, or if lines in another encoding follow UTF-16.
+    /// Fails if the file ends within a UTF-16 character.
     pub fn finish(&mut self, text: &mut Vec<u8>) -> Result<(), TextError> {
-        self.decode_waiting(text)?;
-        if self.ends_with_appended_line() {
-            return Err(TextError::Mixed { line: self.lines + 1 });
-        }
-        match self.waiting.is_empty() && self.high_surrogate.is_none() {
-            true => Ok(()),
-            false => Err(self.damaged()),
-        }
+        self.decode_piece(&[], text, true)
     }
 
-    /// Whether a UTF-16 text ends with a newline of one byte. Read as UTF-16, that is either half a character,
-    /// or the upper half of a Gurmukhi or Gujarati letter. Such a letter counts as real, unless the two bytes
-    /// before it are ASCII text.
-    fn ends_with_appended_line(&self) -> bool {
-        let [before, last] = self.last_units;
-        let is_ascii = before.to_le_bytes().iter().all(|byte| matches!(byte, b' '..=b'~' | b'\t'));
-        let ends_in_unit = last.to_le_bytes()[1] == b'\n' && is_ascii && !DANDAS.contains(&before);
-        self.encoding == Some(Encoding::Utf16LittleEndian) && (self.waiting == b"\n" || ends_in_unit)
-    }
-
-    /// Whether the first bytes show that the file has no byte-order mark, and is not UTF-16. They are then
-    /// decoded at once, so that a short line typed by a user does not have to wait for more bytes.
-    fn is_plain(&self) -> bool {
-        match *self.waiting.as_slice() {
-            [0xEF | 0xFF | 0xFE | 0, ..] | [] | [_] | [_, 0, ..] => false,
-            [..] => true,
-        }
-    }
-
-    fn decode_waiting(&mut self, text: &mut Vec<u8>) -> Result<(), TextError> {
-        let mut bytes = std::mem::take(&mut self.waiting);
-        let encoding = match self.encoding {
-            Some(encoding) => encoding,
-            None => {
-                let (encoding, mark_bytes) = encoding(&bytes)?;
-                bytes.drain(..mark_bytes);
-                *self.encoding.insert(encoding)
-            }
-        };
-        let unit = match encoding {
-            Encoding::Utf8 => {
-                self.utf8(&bytes, text);
-                return Ok(());
-            }
-            Encoding::Utf16LittleEndian => u16::from_le_bytes,
-            Encoding::Utf16BigEndian => u16::from_be_bytes,
-        };
-        let (pairs, rest) = bytes.as_chunks::<2>();
-        self.waiting = rest.to_vec();
-        let units = self.high_surrogate.take().into_iter().chain(pairs.iter().map(|pair| unit(*pair)));
-        let mut units: Vec<u16> = units.collect();
-        for unit in &units[units.len().saturating_sub(2)..] {
-            self.last_units = [self.last_units[1], *unit];
-        }
-        if let Some(0xD800..=0xDBFF) = units.last() {
-            self.high_surrogate = units.pop();
-        }
-        for character in char::decode_utf16(units) {
-            let character = character.map_err(|_| self.damaged())?;
-            if character == NARROW_LINE_END {
-                return Err(TextError::Mixed { line: self.lines + 1 });
-            }
-            self.utf8(character.encode_utf8(&mut [0; 4]).as_bytes(), text);
-        }
-        Ok(())
-    }
-
-    /// Appends UTF-8 text. Changes its line ends to `\n`, unless `keeps_line_ends` is set.
-    fn utf8(&mut self, bytes: &[u8], text: &mut Vec<u8>) {
-        let had = text.len();
-        let mut rest = bytes;
-        if self.keeps_line_ends {
-            text.extend_from_slice(std::mem::take(&mut rest));
-        }
-        while !rest.is_empty() {
-            if std::mem::take(&mut self.was_return) && rest[0] == b'\n' {
-                rest = &rest[1..];
-                continue;
-            }
-            match rest.iter().position(|byte| *byte == b'\r') {
-                Some(at) => {
-                    text.extend_from_slice(&rest[..at]);
-                    text.push(b'\n');
-                    self.was_return = true;
-                    rest = &rest[at + 1..];
+    fn decode_piece(&mut self, bytes: &[u8], text: &mut Vec<u8>, is_last: bool) -> Result<(), TextError> {
+        match &mut self.state {
+            State::BeforeMark => {
+                self.start.extend_from_slice(bytes);
+                // No mark has an ASCII byte, so a short line that a user types need not wait for more.
+                if !is_last && self.start.len() < MARK_BYTES_MAX && !self.start.iter().any(u8::is_ascii) {
+                    return Ok(());
                 }
-                None => {
-                    text.extend_from_slice(rest);
-                    rest = &[];
+                let start = std::mem::take(&mut self.start);
+                let (encoding, mark_bytes) = Encoding::for_bom(&start).unwrap_or((UTF_8, 0));
+                self.state = match encoding == UTF_8 {
+                    true => State::Unchanged,
+                    false => State::Utf16 { decoder: encoding.new_decoder_without_bom_handling(), lines: 0 },
+                };
+                self.decode_piece(&start[mark_bytes..], text, is_last)
+            }
+            State::Unchanged => {
+                text.extend_from_slice(bytes);
+                Ok(())
+            }
+            State::Utf16 { decoder, lines } => {
+                let had = text.len();
+                let room = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+                text.resize(had + room.expect("a slice has at most half of the address space"), 0);
+                let (result, _, written) =
+                    decoder.decode_to_utf8_without_replacement(bytes, &mut text[had..], is_last);
+                text.truncate(had + written);
+                *lines += newlines(&text[had..]);
+                match result {
+                    DecoderResult::InputEmpty => Ok(()),
+                    DecoderResult::Malformed(..) => Err(TextError::Utf16 { line: *lines + 1 }),
+                    DecoderResult::OutputFull => unreachable!("there is room for the longest text"),
                 }
             }
         }
-        // The number of lines is needed only for errors in UTF-16.
-        if self.encoding != Some(Encoding::Utf8) {
-            self.lines += text[had..].iter().filter(|byte| **byte == b'\n').count() as u64;
-        }
-    }
-
-    fn damaged(&self) -> TextError {
-        TextError::Utf16 { line: self.lines + 1 }
-    }
-}
-
-/// Recognises the encoding from the first bytes of a file. Also returns the length of its byte-order mark.
-fn encoding(bytes: &[u8]) -> Result<(Encoding, usize), TextError> {
-    match *bytes {
-        [0xEF, 0xBB, 0xBF, ..] => Ok((Encoding::Utf8, 3)),
-        [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => Err(TextError::Utf32),
-        [1..=0x7F, 0, 0, 0, ..] | [0, 0, 0, 1..=0x7F, ..] => Err(TextError::Utf32),
-        [0xFF, 0xFE, ..] => Ok((Encoding::Utf16LittleEndian, 2)),
-        [0xFE, 0xFF, ..] => Ok((Encoding::Utf16BigEndian, 2)),
-        // UTF-16 without a byte-order mark is recognised if it begins with two ASCII letters. Each of them
-        // has one zero byte, and UTF-8 text has no zero bytes.
-        [1..=0xFF, 0, 1..=0xFF, 0, ..] => Ok((Encoding::Utf16LittleEndian, 0)),
-        [0, 1..=0xFF, 0, 1..=0xFF, ..] => Ok((Encoding::Utf16BigEndian, 0)),
-        _ => Ok((Encoding::Utf8, 0)),
     }
 }
 
@@ -341,9 +258,17 @@ mod tests {
             marked.clone().into(),
             utf16(&marked, u16::to_le_bytes),
             utf16(&marked, u16::to_be_bytes),
-            utf16(text, u16::to_le_bytes),
-            utf16(text, u16::to_be_bytes),
         ]
+    }
+
+    fn in_pieces(file: &[u8], size: usize) -> Vec<u8> {
+        let mut decoder = Decoder::default();
+        let mut text = Vec::new();
+        for piece in file.chunks(size) {
+            decoder.decode(piece, &mut text).unwrap();
+        }
+        decoder.finish(&mut text).unwrap();
+        text
     }
 
     #[test]
@@ -369,9 +294,11 @@ mod tests {
     }
 
     #[test]
-    fn utf32_and_damaged_utf16_are_refused_by_name() {
-        assert!(matches!(decode(b"\xFF\xFE\0\0a\0\0\0"), Err(TextError::Utf32)));
-        assert!(matches!(decode(b"a\0\0\0b\0\0\0"), Err(TextError::Utf32)));
+    fn damaged_utf16_is_refused_with_its_line() {
+        for half in [0xD83D, 0xDEB2] {
+            let file = [0xFEFF, 0x61, 0x0A, half, 0x62, 0x0A].map(u16::to_be_bytes).concat();
+            assert!(matches!(decode(&file), Err(TextError::Utf16 { line: 2 })));
+        }
         let mut cut = utf16("\u{FEFF}a\nb🚲", u16::to_le_bytes);
         cut.pop();
         assert!(matches!(decode(&cut), Err(TextError::Utf16 { line: 2 })));
@@ -380,23 +307,33 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_were_appended_in_another_encoding_are_refused_with_their_line() {
-        let marked = |text| utf16(&format!("\u{FEFF}{text}"), u16::to_le_bytes);
-        for (first, appended, expected) in [
-            (marked("a\t1\r\n"), b"b\t22\r\n".to_vec(), 2),
-            (marked("a\t1\r\n"), b"b\t2\r\n".to_vec(), 2),
-            (marked("a\t1\r\n"), [b"b\t22\r\n", &marked("c\t3\r\n")[2..]].concat(), 2),
-            (marked("a\t1\r\n"), b"b\t2\n".to_vec(), 2),
-            (marked("a\t1"), b"\r\nb\t2\n".to_vec(), 1),
-            (marked("id = 1\n# end"), b"\nmemory-mib = 512\n".to_vec(), 2),
-            (b"a = 1\r\n".to_vec(), utf16("b = 2\r\nc = 3\r\n", u16::to_le_bytes), 2),
+    fn utf32_and_utf16_without_a_mark_are_refused_with_their_line() {
+        for (file, expected) in [
+            (utf16(TEXT, u16::to_le_bytes), 1),
+            (utf16(TEXT, u16::to_be_bytes), 1),
+            (b"\xFF\xFE\0\0a\0\0\0".to_vec(), 1),
+            (b"\0\0\xFE\xFF\0\0\0a\0\0\0b".to_vec(), 1),
+            (b"a\0\0\0b\0\0\0".to_vec(), 1),
+            ([b"a = 1\r\n".to_vec(), utf16("b = 2\r\n", u16::to_le_bytes)].concat(), 2),
         ] {
-            let error = decode(&[first, appended].concat()).unwrap_err();
-            assert!(matches!(error, TextError::Mixed { line } if line == expected), "{error}");
+            let error = decode(&file).unwrap_err();
+            assert!(matches!(error, TextError::ZeroBytes { line } if line == expected), "{error}");
         }
-        for text in ["a\tਪੰਜਾਬੀ", "a\tગુજરાતી", "a\tਅ", "a\t₹૫", "a\t।ਅ", "a\t\u{200D}ਅ", "a\t上"]
-        {
-            assert_eq!(decode(&marked(text)).unwrap(), text);
+    }
+
+    #[test]
+    fn utf16_may_end_with_a_letter_whose_bytes_look_like_a_line_end() {
+        for text in ["a\tਪੰਜਾਬੀ", "a\t上ਅ", "a\t中ਅ", "a\t上"] {
+            assert_eq!(decode(&utf16(&format!("\u{FEFF}{text}"), u16::to_le_bytes)).unwrap(), text);
+        }
+    }
+
+    #[test]
+    fn bytes_without_a_mark_stay_as_they_are() {
+        for file in [&b"a\0b\0"[..], b"Z\xFCrich\r\n", b"\xFF", b"\xEF\xBB", b"\xEF\xBBa", b"a\xFF\xFE"] {
+            for size in 1..5 {
+                assert_eq!(in_pieces(file, size), file);
+            }
         }
     }
 
@@ -427,16 +364,6 @@ mod tests {
     }
 
     #[test]
-    fn line_ends_are_kept_for_a_reader_that_wants_them() {
-        for file in saved("a\r\nb\rc\n") {
-            let (mut decoder, mut text) = (Decoder::keeping_line_ends(), Vec::new());
-            decoder.decode(&file, &mut text).unwrap();
-            decoder.finish(&mut text).unwrap();
-            assert_eq!(text, b"a\r\nb\rc\n");
-        }
-    }
-
-    #[test]
     fn a_file_that_is_too_long_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
@@ -449,14 +376,8 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
         #[test]
-        fn pieces_make_no_difference(text in "[a\r\nü🚲]{0,12}", which in 0..6_usize, size in 1..5_usize) {
-            let file = &saved(&format!("ab{text}"))[which];
-            let (mut decoder, mut pieces) = (Decoder::default(), Vec::new());
-            for piece in file.chunks(size) {
-                decoder.decode(piece, &mut pieces).unwrap();
-            }
-            decoder.finish(&mut pieces).unwrap();
-            prop_assert_eq!(String::from_utf8(pieces).unwrap(), decode(file).unwrap());
+        fn pieces_make_no_difference(text in "[a\r\nü上🚲]{0,12}", which in 0..4_usize, size in 1..9_usize) {
+            prop_assert_eq!(in_pieces(&saved(&text)[which], size), text.as_bytes());
         }
     }
 }

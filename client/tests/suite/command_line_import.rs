@@ -185,6 +185,25 @@ fn lines_are_the_same_however_they_were_saved() {
     }
 }
 
+#[test]
+fn text_in_an_encoding_that_is_not_read_writes_nothing() {
+    let server = store();
+    let json = "{\"key\":\"a\",\"value\":\"Zürich\"}\r\n{\"key\":\"b\",\"value\":\"2\"}\r\n";
+    for (format, text) in [("text", "a\tZürich\r\nb\t2\r\n"), ("json", json)] {
+        let files: [Vec<u8>; 3] = [
+            text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            format!("\u{feff}{text}").chars().map(u32::from).flat_map(u32::to_le_bytes).collect(),
+        ];
+        for file in files {
+            let (code, _, said) = import_file(&server, &["import", "--format", format], &file);
+            assert!(code == Some(2) && said.contains("UTF-16 without a byte-order mark"), "{said}");
+            import_file(&server, &["import", "--format", format, "--skip-bad"], &file);
+        }
+    }
+    quorate(&server, &["export"]).success().stdout("");
+}
+
 /// Imports a file. Returns the exit code, standard output and standard error.
 fn import_file(server: &str, arguments: &[&str], content: &[u8]) -> (Option<i32>, String, String) {
     let mut file = tempfile::tempfile().unwrap();

@@ -314,8 +314,7 @@ pub(super) enum Command {
     /// later one wins. If the outcome of a batch is unknown, it is sent again, and never written twice.
     /// `--timeout` counts from the last progress. Keys keep their TTLs, and a line that has expired is skipped.
     ///
-    /// The text is UTF-8 or UTF-16, with the line ends of any system. UTF-16 needs a byte-order mark, unless it
-    /// begins with two ASCII characters.
+    /// The text is UTF-8, or UTF-16 with a byte-order mark. It may have the line ends of any system.
     /// Empty lines are ignored. Tabs, line ends and other control characters within a key or value must be
     /// escaped, as `export` does.
     ///

@@ -1,5 +1,5 @@
-//! Splits the input of `quorate import` into lines. The input may be UTF-8 or UTF-16, with any common line
-//! ends.
+//! Splits the input of `quorate import` into lines. The input may be UTF-8, or UTF-16 with a byte-order
+//! mark, and have any common line ends.
 
 use std::io::{self, Read};
 use std::ops::Range;
@@ -72,7 +72,7 @@ impl<R: Read + Send + 'static> Lines<R> {
         Self {
             input: Unblock::new(input),
             bytes: vec![0; READ_BYTES],
-            decoder: Decoder::keeping_line_ends(),
+            decoder: Decoder::default(),
             text: Vec::new(),
             unused: 0..0,
             line_end: None,
@@ -245,8 +245,7 @@ mod tests {
         let mut lines = Lines::new(reader);
         for (read, byte) in (1..).zip(b"a\tx\ry") {
             writer.write_all(&[*byte]).unwrap();
-            // The decoder needs two bytes to recognise the encoding, so the first byte gives no text yet.
-            while read > 1 && lines.text.len() < read {
+            while lines.text.len() < read {
                 assert_eq!(block_on(poll_once(lines.next())).map(Result::unwrap), None);
                 thread::yield_now();
             }

@@ -78,10 +78,9 @@ impl Pair {
 
 /// Parses a line, given without its line end. The error says what is wrong with the line.
 pub(super) fn parse(format: Format, line: &[u8]) -> Result<Pair, String> {
-    // Without a byte-order mark, the decoder recognises UTF-16 only if it begins with two Latin letters. In
-    // UTF-16, a tab has a zero byte before or after it.
-    if line.windows(2).any(|two| two == b"\t\0" || two == b"\0\t") {
-        return Err(r"the text is probably UTF-16 without a byte-order mark: save it as UTF-8 (in UTF-8, write a zero byte as \x00)".into());
+    // Both formats escape a zero byte, so its likely cause is the encoding.
+    if line.contains(&0) {
+        return Err(r"there is a zero byte, as in UTF-32 or in UTF-16 without a byte-order mark: save the text as UTF-8, or write it as \x00 (in JSON, \u0000)".into());
     }
     let line = text::utf8(line).map_err(|error| error.to_string())?;
     if line.starts_with(MARK) {
@@ -350,10 +349,12 @@ mod tests {
 
     #[test]
     fn utf16_without_a_byte_order_mark_is_named_as_the_likely_cause() {
-        for line in ["名前\t値", "鍵\t値", "ключ\t1"] {
+        let json = (Format::Json, r#"{"key":"a","value":"b"}"#);
+        let texts = ["key\t1", "名前\t値", "鍵\t値", "ключ\t1"].map(|line| (Format::Text, line));
+        for (format, line) in texts.into_iter().chain([json]) {
             for order in [u16::to_le_bytes, u16::to_be_bytes] {
                 let bytes: Vec<u8> = line.encode_utf16().flat_map(order).collect();
-                let error = parse(Format::Text, &bytes).unwrap_err();
+                let error = parse(format, &bytes).unwrap_err();
                 assert!(error.contains("UTF-16 without a byte-order mark"), "{line}: {error}");
             }
         }
