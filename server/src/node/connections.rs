@@ -11,6 +11,9 @@ use super::{Caller, ClientId, Credentials, Effects, LinkState, Node, Phase};
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
 
+/// Each start and each session adds an entry. With more than this, a cluster is in use, also while it has no keys.
+const UNUSED_ENTRIES_MAX: Index = 100;
+
 /// Other replicas.
 impl Node {
     /// How this node introduces itself to replicas.
@@ -70,13 +73,16 @@ impl Node {
             Phase::Forming(_) => members.check_caller_while_forming(*swept, peer, address, effects)?,
             Phase::Running(running) => {
                 let replica = &mut running.replica;
-                let has_nothing = storage.store.keys() == 0 && replica.applied() == replica.last();
-                let contents = match has_nothing {
+                let has_no_keys = storage.has_keys() && storage.store.keys() == 0;
+                let is_unused = has_no_keys
+                    && replica.applied() == replica.last()
+                    && replica.last() <= UNUSED_ENTRIES_MAX;
+                let contents = match is_unused {
                     _ if access.exposes_users(replica.nodes().iter().chain([peer.node]).collect()) => {
                         Contents::UsersWithoutTls
                     }
-                    true => Contents::Nothing,
-                    false => Contents::Keys,
+                    true => Contents::Unused,
+                    false => Contents::Used,
                 };
                 members.split_brain.check(members.formation.identity(), replica, contents, peer, effects)?;
             }

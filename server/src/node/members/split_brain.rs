@@ -7,7 +7,7 @@
 //! list the caller. But the caller may just have a wrong address, so this node counts the signs:
 //!
 //! - this cluster is new;
-//! - it has no keys;
+//! - it is unused;
 //! - it lists all founders of the caller's cluster.
 //!
 //! With two of them, the node stops serving for good. With one, both sides report a split brain.
@@ -41,8 +41,9 @@ pub(crate) enum Stage {
 /// What this node would take from its clients if it stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Contents {
-    Nothing,
-    Keys,
+    /// It has no keys, and hardly any entries.
+    Unused,
+    Used,
     /// Any program can pose as a node, and none may lock the users out.
     UsersWithoutTls,
 }
@@ -125,7 +126,7 @@ impl SplitBrain {
         }
         let is_new = matches!(self.stage, Stage::New(_));
         let lists_founders = peer.founders.iter().all(|founder| replica.nodes().contains(founder.node));
-        [is_new, contents == Contents::Nothing, lists_founders].into_iter().filter(|sign| *sign).count()
+        [is_new, contents == Contents::Unused, lists_founders].into_iter().filter(|sign| *sign).count()
     }
 
     fn stop(&mut self, replica: &mut Replica, peer: &ReplicaIdentity, effects: &mut impl Effects) {

@@ -173,6 +173,20 @@ fn an_empty_node_does_not_join_a_second_cluster_that_has_stopped() {
 }
 
 #[test]
+fn a_cluster_in_use_keeps_working_while_it_has_no_keys() {
+    let mut world = with_second_cluster();
+    world.restart(1);
+    world.run(&[1], 1);
+    for _ in 0..50 {
+        world.ask(1, set("b", "1")).receipt();
+        world.ask(1, write(Mutation::Delete { key: b"b" })).receipt();
+    }
+    assert_eq!(world.status(1).status().keys, 0);
+    world.call(3, 1).unwrap_err();
+    assert_works(&mut world, 1);
+}
+
+#[test]
 fn a_cluster_is_new_for_ten_minutes() {
     let (mut new, mut older) = (with_second_cluster(), with_second_cluster());
     new.advance(NEW_FOR - Duration::from_secs(1));
