@@ -56,12 +56,11 @@ pub fn is_same_cluster(one: &Client, other: &Client) -> bool {
     cluster_ids(one).iter().any(|id| of_other.contains(id))
 }
 
-/// Whether the cluster had users when a client that [demands them](demand_users) chose it. None if that is unknown.
+/// Whether the cluster showed users when a client that [demands them](demand_users) chose it. None if it had no choice.
 pub fn has_chosen_users(client: &Client) -> Option<bool> {
     match client.handle.shared.choice()? {
         Fitness::Refuses | Fitness::NoLeader | Fitness::Serves => Some(true),
-        Fitness::AcceptsAny => Some(false),
-        Fitness::ShardWaits | Fitness::Unready => None,
+        Fitness::AcceptsAny | Fitness::ShardWaits | Fitness::Unready => Some(false),
     }
 }
 

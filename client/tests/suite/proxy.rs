@@ -40,6 +40,8 @@ struct Shared {
 #[derive(Default)]
 struct State {
     network: Network,
+    /// Where each port leads, in the order of the nodes.
+    targets: Vec<String>,
     requests: Vec<Vec<u8>>,
     /// Whether a request or an answer has had to wait since the network was last set.
     is_holding: bool,
@@ -50,10 +52,11 @@ impl Proxy {
     pub(crate) fn to(cluster: &TestCluster) -> Self {
         let listeners: Vec<_> = cluster.nodes().map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let addresses = listeners.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect();
-        let shared = Arc::new(Shared { addresses, state: Mutex::default(), changed: Condvar::new() });
-        for (listener, node) in listeners.into_iter().zip(cluster.addresses()) {
+        let state = Mutex::new(State { targets: cluster.addresses(), ..State::default() });
+        let shared = Arc::new(Shared { addresses, state, changed: Condvar::new() });
+        for (index, listener) in listeners.into_iter().enumerate() {
             let shared = shared.clone();
-            thread::spawn(move || shared.accept(&listener, &node));
+            thread::spawn(move || shared.accept(&listener, index));
         }
         Self(shared)
     }
@@ -67,6 +70,12 @@ impl Proxy {
         state.network = network;
         state.is_holding = false;
         self.0.changed.notify_all();
+    }
+
+    /// Gives the first ports to the nodes of another cluster. Open connections stay.
+    pub(crate) fn redirect(&self, cluster: &TestCluster) {
+        let mut state = self.0.state.lock().unwrap();
+        state.targets.iter_mut().zip(cluster.addresses()).for_each(|(target, node)| *target = node);
     }
 
     pub(crate) fn is_holding(&self) -> bool {
@@ -90,9 +99,10 @@ impl Drop for Proxy {
 }
 
 impl Shared {
-    fn accept(self: Arc<Self>, listener: &TcpListener, node: &str) {
+    fn accept(self: Arc<Self>, listener: &TcpListener, index: usize) {
         for client in listener.incoming().flatten().take_while(|_| !self.state.lock().unwrap().is_dropped) {
-            let Ok(node) = TcpStream::connect(node) else { continue };
+            let target = self.state.lock().unwrap().targets[index].clone();
+            let Ok(node) = TcpStream::connect(target) else { continue };
             for (from, to, are_answers) in [(&client, &node, false), (&node, &client, true)] {
                 let shared = self.clone();
                 let from = from.try_clone().unwrap();

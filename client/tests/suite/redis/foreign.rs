@@ -222,6 +222,31 @@ fn a_restored_copy_gets_no_command_and_no_login_during_an_outage() {
 
 #[test]
 #[ignore = "slow: waits for real timeouts"]
+fn a_restored_copy_at_a_former_address_of_the_cluster_gets_no_login_during_an_outage() {
+    let mut real = Site::start(3);
+    let late = format!("AUTH {}", real.administer("users add late --admin"));
+    let network = proxy::Proxy::to(&real.cluster);
+    let proxies = ["", &real.root].map(|token| start(&network.addresses().join(","), token, &[]).0);
+    proxies.iter().for_each(|proxy| wait_until_served(proxy, &format!("AUTH {} ; EXISTS a", real.root)));
+    let copy = restore(&backup(&real.cluster), 1);
+    let nodes: Vec<_> = real.cluster.nodes().collect();
+    nodes.iter().for_each(|node| real.cluster.kill(*node).unwrap());
+    network.redirect(&copy);
+    for proxy in &proxies {
+        wait_for("the copy is found", || {
+            let reply = proxy.connect().ask(&late);
+            assert!(reply.starts_with("-UNAVAILABLE"), "{reply}");
+            reply.contains("a copy").then_some(())
+        });
+    }
+
+    nodes[1..].iter().for_each(|node| real.cluster.restart(*node).unwrap());
+    proxies.iter().for_each(|proxy| wait_until_served(proxy, &format!("{late} ; SET a 1")));
+    assert_empty(&real.root, &copy);
+}
+
+#[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_cluster_without_users_takes_no_login_and_logs_nobody_out_during_an_outage_of_the_right_one() {
     let (mut real, other, host) = (closed(), builder(1).start().unwrap(), Host::new());
     let late = real.administer("users add late");

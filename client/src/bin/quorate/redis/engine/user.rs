@@ -52,8 +52,6 @@ pub(in crate::redis) struct User {
     pub(super) met_old_nodes: Cell<Option<Instant>>,
     /// Only the proxy's own user may have none.
     pub(in crate::redis) token: Option<String>,
-    /// Whether the client was bound from its start to a cluster that has proven another token.
-    pub(in crate::redis) has_inherited_proof: bool,
     pub(in crate::redis) created: Instant,
     pub(in crate::redis) last_check: Cell<LastCheck>,
 }
@@ -80,7 +78,6 @@ impl User {
             met_shards: Cell::default(),
             met_old_nodes: Cell::default(),
             token: token.map(String::from),
-            has_inherited_proof: false,
             created: Instant::now(),
             last_check: Cell::default(),
         }

@@ -1,8 +1,8 @@
 //! Takes each token to the cluster that knows it, if `--servers` leads to several.
 //!
 //! A new client [chooses](quorate_client::internal::with_token) well by itself, but that takes time. So it inherits the
-//! cluster of an earlier one, its *guide*, if that cluster answers and is beyond doubt: it has proven the guide's token,
-//! or it has all the addresses. No client ever changes its cluster.
+//! cluster of an earlier one, its *guide*, if that cluster answers and is beyond doubt: it has
+//! [settled](User::settled_token) the guide's token, or it has all the addresses. No client ever changes its cluster.
 
 use std::cmp::Reverse;
 use std::rc::Rc;
@@ -25,8 +25,8 @@ impl User {
     /// What a new client may take over from this one.
     pub(super) fn heritage(&self) -> Heritage {
         // A silent cluster may be a foreign one that is gone for good.
-        let has_proof = self.proven_token().is_some() && !self.last_check.get().is_silent;
-        if !has_proof && has_outside_addresses(&self.client) {
+        let is_settled = self.settled_token().is_some() && !self.last_check.get().is_silent;
+        if !is_settled && has_outside_addresses(&self.client) {
             Heritage::Addresses
         } else if self.is_served() {
             Heritage::Cluster
@@ -36,12 +36,12 @@ impl User {
         }
     }
 
-    /// The user's token, if a cluster with users has accepted it. Any cluster may accept a client without one.
-    pub(super) fn proven_token(&self) -> Option<&str> {
-        let has_users = self.token_state() == TokenState::Proven
-            || self.has_inherited_proof
-            || has_chosen_users(&self.client) == Some(true);
-        if has_users && self.token_state().was_ever_accepted() { self.token.as_deref() } else { None }
+    /// The user's token, if the cluster that has accepted it is beyond doubt: it has users, or the client had no choice.
+    /// This is no proof for an admission. Any cluster may accept a client without a token.
+    pub(super) fn settled_token(&self) -> Option<&str> {
+        let state = self.token_state();
+        let is_beyond_doubt = state == TokenState::Proven || has_chosen_users(&self.client) != Some(false);
+        if is_beyond_doubt && state.was_ever_accepted() { self.token.as_deref() } else { None }
     }
 
     /// Whether the cluster has accepted the user, and still answers.
@@ -51,14 +51,12 @@ impl User {
 
     /// Whether the right cluster may be at another address. After a restore it is not.
     pub(in crate::redis) fn may_be_astray(&self) -> bool {
-        self.proven_token().is_none() && has_outside_addresses(&self.client) && !is_replaced(&self.client)
+        self.settled_token().is_none() && has_outside_addresses(&self.client) && !is_replaced(&self.client)
     }
 
     /// Whether only a cluster without users has accepted the token, and is now silent, while there may be another.
     pub(super) fn is_stranded(&self) -> bool {
-        self.last_check.get().is_silent
-            && has_chosen_users(&self.client) == Some(false)
-            && self.may_be_astray()
+        self.last_check.get().is_silent && self.may_be_astray()
     }
 }
 
@@ -68,7 +66,7 @@ impl Users {
         let accepted =
             self.all().filter(|user| user.token_state().is_accepted() && !is_replaced(&user.client));
         let best = accepted
-            .max_by_key(|user| (user.proven_token().is_some(), user.is_served(), Reverse(user.created)));
+            .max_by_key(|user| (user.settled_token().is_some(), user.is_served(), Reverse(user.created)));
         best.unwrap_or_else(|| self.own())
     }
 
@@ -76,13 +74,13 @@ impl Users {
     pub(super) async fn find_cluster(&self, token: &str) -> Result<(User, ShardId), Error> {
         let guide = self.best_informed();
         let (new, answer) = self.try_token(token, &guide, guide.heritage(), self.timeout()).await?;
-        if let Some(proven) = guide.proven_token()
+        if let Some(settled) = guide.settled_token()
             && answer.is_verdict()
             && !is_same_cluster(&guide.client, &new.client)
             && !is_replaced(&guide.client)
         {
             // During an outage, another cluster may not refuse a token, and a restored copy may not accept one.
-            if answer.result.is_err() || !self.refuses(&new, proven).await? {
+            if answer.result.is_err() || !self.refuses(&new, settled).await? {
                 return Err(Error::Refused(Refusal::NotReady(ONLY_ANOTHER_ANSWERS.into())));
             }
         }

@@ -221,8 +221,7 @@ impl Users {
         timeout: Duration,
     ) -> Result<(User, Answer), Error> {
         let (client, driver) = with_token(&guide.client, token, heritage)?;
-        let mut user = User::new(&self.common, client, driver, Some(token));
-        user.has_inherited_proof = heritage == Heritage::Cluster && guide.proven_token().is_some();
+        let user = User::new(&self.common, client, driver, Some(token));
         let (answer, _) = zip(user.check_with(heritage, timeout), Timer::after(TRY_TIME_MIN)).await;
         Ok((user, answer))
     }
