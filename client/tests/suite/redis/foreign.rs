@@ -128,7 +128,8 @@ fn no_token_counts_in_a_cluster_without_users_while_another_address_is_silent() 
     let [(proxy, _), (idle, idle_http)] = [(); 2].map(|()| start(&servers, "", &[]));
     let (lending, lending_http) = start(&servers, &real.root, &[]);
     let (encrypted, _) = start(&servers, "", &host.options());
-    assert_eq!(kinds(&proxy.connect().ask(&login)), ["-UNAVAILABLE"]);
+    let replies = proxy.connect().ask(&format!("GET a ; {login} ; SET a 1"));
+    assert_eq!(kinds(&replies)[1..], ["-UNAVAILABLE", "-NOAUTH"]);
     assert_eq!(kinds(&lending.connect().ask("SET a 1")), ["-UNAVAILABLE"]);
     assert_eq!(request(&lending_http, "GET /readyz").0, 503);
     assert!(log_in_as_remote(&encrypted, &host, &real.root).starts_with("-UNAVAILABLE"));

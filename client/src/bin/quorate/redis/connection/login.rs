@@ -10,6 +10,7 @@ use crate::redis::resp::{self, Reply, Version};
 use crate::redis::users::{Admission, Denial, Login, TokenState};
 
 const LOGGED_OUT: &str = "NOAUTH Authentication required: the token of this connection is no longer valid";
+const UNDECIDED: &str = "NOAUTH Authentication required: the cluster has not answered the last login";
 
 impl Session<'_> {
     /// Logs the client out if its user has gone. A client without a login follows the proxy's own token.
@@ -34,6 +35,9 @@ impl Session<'_> {
     fn go_without_login(&mut self) -> Result<(), Reply> {
         if self.has_logged_in {
             return Err(Reply::error(LOGGED_OUT));
+        }
+        if self.is_login_undecided {
+            return Err(Reply::error(UNDECIDED));
         }
         match self.proxy.users.without_login(self.proxy.origin(&self.peer)) {
             Ok(own) => self.user = Some(own),
@@ -72,7 +76,12 @@ impl Session<'_> {
             return Err(refused(denial));
         }
         let token = token(name, password).ok_or_else(|| refused(Denial::UnknownUser))?;
-        self.user = Some(proxy.users.log_in(&token, origin).await?.map_err(refused)?);
+        let verdict = proxy.users.log_in(&token, origin).await;
+        self.is_login_undecided = verdict.is_err();
+        if self.is_login_undecided && !self.has_logged_in {
+            self.user = None;
+        }
+        self.user = Some(verdict?.map_err(refused)?);
         self.has_logged_in = true;
         Ok(())
     }

@@ -74,6 +74,9 @@ pub(super) struct Session<'a> {
     pub(super) user: Option<Rc<User>>,
     /// Whether the client has logged in. It then never acts as the proxy, even after its user has gone.
     pub(super) has_logged_in: bool,
+    /// Whether the last login has got no verdict. The client's commands may then be those of a user of another cluster
+    /// than the proxy's own.
+    pub(super) is_login_undecided: bool,
     pub(super) version: Version,
     pub(super) name: Option<Bytes>,
     pub(super) copies: Copies,
@@ -90,6 +93,7 @@ impl<'a> Session<'a> {
             id: proxy.counts.connections_total.get(),
             user,
             has_logged_in: false,
+            is_login_undecided: false,
             version: Version::default(),
             name: None,
             copies: Copies::default(),
