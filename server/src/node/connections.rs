@@ -85,6 +85,7 @@ impl Node {
                     false => Contents::Used,
                 };
                 members.split_brain.check(members.formation.identity(), replica, contents, peer, effects)?;
+                members.check_empty_caller(peer, replica)?;
             }
         }
         self.meet(peer, effects)

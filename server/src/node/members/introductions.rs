@@ -51,6 +51,23 @@ impl Members {
         }
     }
 
+    /// Refuses an empty replica while this node has joined, but no leader has sent it an entry. It may have joined a
+    /// second cluster, and would pass that on.
+    pub(crate) fn check_empty_caller(
+        &self,
+        peer: &ReplicaIdentity,
+        replica: &Replica,
+    ) -> Result<(), HelloRefusal> {
+        let own = self.identity();
+        if peer.founders.is_empty() && !own.is_founder() && replica.last() == 0 {
+            return Err(HelloRefusal::OtherSettings(format!(
+                "node {} has no data yet, so an empty node joins through another member",
+                own.node
+            )));
+        }
+        Ok(())
+    }
+
     /// Refuses a replica that has connected to this node, if its hello would make this node join. An empty
     /// directory joins only a cluster that has accepted its own connection: a hello may come from another
     /// cluster, by a wrong address, and that cluster refuses a rival of its member.

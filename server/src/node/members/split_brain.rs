@@ -162,8 +162,9 @@ impl SplitBrain {
             format!(
                 "this node began a new, empty cluster, but an existing cluster has it as a member, so it serves \
                  nothing. It has probably lost its data directory: stop it, move the directory's files aside, list \
-                 all members in its settings, and start it again. If the new cluster is wanted, stop the old nodes \
-                 instead, delete the file '{SECOND_CLUSTER}' in the directory, and restart this node"
+                 all members in its settings, and start it again. Keep the files, which have any writes that it \
+                 has acknowledged. If the new cluster is wanted, stop the old nodes instead, delete the file \
+                 '{SECOND_CLUSTER}' in the directory, and restart this node"
             )
         })
     }

@@ -187,6 +187,18 @@ fn a_cluster_in_use_keeps_working_while_it_has_no_keys() {
 }
 
 #[test]
+fn an_empty_node_joins_through_a_new_member_only_once_that_has_data() {
+    let mut world = World::grown(3, 5);
+    world.empty(1, &[1, 2, 3], 2);
+    world.empty(2, &[1, 2], 2);
+    world.call(1, 3).unwrap();
+    assert!(world.call(2, 1).unwrap_err().to_string().contains("node 1 has no data yet"));
+    world.run(&[1, 3, 4, 5], 30);
+    world.call(2, 1).unwrap();
+    assert!(world.has_formed(2));
+}
+
+#[test]
 fn a_cluster_is_new_for_ten_minutes() {
     let (mut new, mut older) = (with_second_cluster(), with_second_cluster());
     new.advance(NEW_FOR - Duration::from_secs(1));
