@@ -30,6 +30,7 @@ pub(crate) mod readiness;
 mod refusals;
 mod scripts;
 pub(crate) mod tls;
+mod token_state;
 mod users;
 
 use quorate_client::redis::{hash, resp};

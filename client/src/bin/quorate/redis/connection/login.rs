@@ -7,7 +7,8 @@ use super::session::{Failure, Session};
 use crate::redis::commands::{Command, is};
 use crate::redis::errors::{FROM_ELSEWHERE, NO_AUTH, NO_USERS, SYNTAX, WRONG_PASSWORD, quoted};
 use crate::redis::resp::{self, Reply, Version};
-use crate::redis::users::{Admission, Denial, Login, TokenState};
+use crate::redis::token_state::TokenState;
+use crate::redis::users::{Admission, Denial, Login};
 
 const LOGGED_OUT: &str = "NOAUTH Authentication required: the token of this connection is no longer valid";
 const UNDECIDED: &str = "NOAUTH Authentication required: the cluster has not answered the last login";

@@ -17,7 +17,7 @@ use crate::redis::counts::Counts;
 use crate::redis::cursors::Cursors;
 use crate::redis::keyspace_stats::KeyspaceStats;
 use crate::redis::scripts::Scripts;
-use crate::redis::users::LastCheck;
+use crate::redis::token_state::LastCheck;
 
 /// How long the proxy remembers that nodes run an older release. Afterwards they may have been upgraded.
 const OLD_NODES_TIME: Duration = Duration::from_secs(60);

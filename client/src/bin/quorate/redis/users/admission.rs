@@ -1,5 +1,7 @@
 //! Decides who may use the proxy. [`admit`] is the table "Who may connect" of the manual.
 
+use crate::redis::token_state::TokenState;
+
 /// Where a client connects from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::redis) enum Origin {
@@ -9,49 +11,6 @@ pub(in crate::redis) enum Origin {
     Encrypted,
     /// Another machine, without TLS.
     Plain,
-}
-
-/// What the cluster has said about a token. For the proxy's own user, that may also be a certificate or nothing.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(in crate::redis) enum TokenState {
-    #[default]
-    Unchecked,
-    /// The cluster has accepted it, but perhaps only because it has no users.
-    Accepted,
-    /// The cluster has accepted it while it had users.
-    Proven,
-    /// The cluster refuses it, and has never accepted it.
-    Refused,
-    /// The cluster has accepted it, and now refuses it.
-    Revoked,
-}
-
-impl TokenState {
-    pub(in crate::redis) fn is_accepted(self) -> bool {
-        matches!(self, Self::Accepted | Self::Proven)
-    }
-
-    pub(in crate::redis) fn is_refused(self) -> bool {
-        matches!(self, Self::Refused | Self::Revoked)
-    }
-
-    pub(in crate::redis) fn was_ever_accepted(self) -> bool {
-        self.is_accepted() || self == Self::Revoked
-    }
-
-    pub(super) fn after_refusal(self) -> Self {
-        if self.was_ever_accepted() { Self::Revoked } else { Self::Refused }
-    }
-
-    /// A first acceptance counts only when the client has also learned the shards, as the one that it has asked may be a
-    /// removed one.
-    pub(super) fn after_acceptance(self) -> Self {
-        match self {
-            Self::Refused => Self::Unchecked,
-            Self::Revoked => Self::Accepted,
-            Self::Unchecked | Self::Accepted | Self::Proven => self,
-        }
-    }
 }
 
 /// Whether the cluster has users. The proxy asks only for the sake of clients that it does not trust.

@@ -14,9 +14,9 @@ use quorate_client::shards::HOME;
 use quorate_client::{Error, ErrorKind, ProblemKind, Refusal};
 use quorate_protocol::shard::{Request, ShardId};
 
-use super::admission::TokenState;
 use crate::redis::engine::User;
 use crate::redis::errors::is_unauthenticated;
+use crate::redis::token_state::{LastCheck, TokenState};
 
 /// How long a check waits for the lowest shard before it also asks the others.
 const LOWEST_SHARD_WAIT: Duration = Duration::from_millis(50);
@@ -33,14 +33,6 @@ impl Answer {
     pub(super) fn is_verdict(&self) -> bool {
         self.result.as_ref().err().is_none_or(is_unauthenticated)
     }
-}
-
-/// What the checks of a user have found.
-#[derive(Clone, Copy, Default)]
-pub(in crate::redis) struct LastCheck {
-    pub(super) token: TokenState,
-    /// Whether the last background check has got no verdict, and none has come since.
-    pub(super) is_silent: bool,
 }
 
 impl User {

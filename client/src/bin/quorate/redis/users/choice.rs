@@ -14,9 +14,9 @@ use quorate_client::{Error, Refusal};
 use quorate_protocol::shard::ShardId;
 
 use super::Users;
-use super::admission::TokenState;
 use crate::redis::engine::User;
 use crate::redis::errors::is_unauthenticated;
+use crate::redis::token_state::TokenState;
 
 const ONLY_ANOTHER_ANSWERS: &str =
     "the cluster does not answer, and another address in --servers leads to a different one or to a copy";

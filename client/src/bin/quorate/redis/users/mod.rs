@@ -21,13 +21,13 @@ use quorate_client::internal::{Heritage, demand_users, is_same_cluster, join_all
 use quorate_client::{Builder, Error, Reason};
 use smol::lock::Semaphore;
 
-pub(super) use self::admission::{Admission, Denial, Login, Origin, TokenState};
+pub(super) use self::admission::{Admission, Denial, Login, Origin};
 use self::admission::{ClusterState, admit};
 use self::check::Answer;
-pub(super) use self::check::LastCheck;
 use self::proof::Finding;
 use super::engine::{Common, User};
 use super::errors::is_unauthenticated;
+use super::token_state::TokenState;
 
 /// The most tokens in use. A cluster has no more, unless it has no users and takes any token.
 const TOKENS_MAX: usize = quorate_protocol::user::USERS_MAX * quorate_protocol::user::TOKENS_MAX;
