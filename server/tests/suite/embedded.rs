@@ -254,7 +254,7 @@ fn a_founder_that_lists_only_itself_fails_as_a_second_cluster_until_it_is_repair
     assert_eq!(second.ended().wait().unwrap_err().kind(), ErrorKind::SecondCluster);
     assert_eq!(error_of(site.alone(1)).0, ErrorKind::SecondCluster);
     let (kind, message) = error_of(site.member(1));
-    assert!(kind == ErrorKind::WrongDirectory && message.contains("move its files aside"), "{message}");
+    assert!(kind == ErrorKind::WrongDirectory && message.contains("move the files aside"), "{message}");
     fs::rename(site.data(1), site.data(9)).unwrap();
     let first = admitted(1, site.member(1), &nodes[1]);
     assert_eq!(client(&first).increment("count", 1).wait().unwrap(), 3);

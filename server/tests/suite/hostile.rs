@@ -331,7 +331,12 @@ fn replicas_that_are_not_of_the_cluster_are_refused_with_the_reason(cluster: &mu
         assert!(refusal("hostile", &same_id).to_string().contains("an --id and an address of its own"));
         let stranger = impostor(3);
         assert_eq!(refusal("another", &stranger), HelloRefusal::OtherCluster("hostile".into()));
-        let quorum = other(|identity| identity.quorums = Quorums::new(3, 3).unwrap());
+        // Only an empty node may have another quorum, and one that has stored members is not empty.
+        let quorum = other(|identity| {
+            identity.quorums = Quorums::new(3, 3).unwrap();
+            identity.founders =
+                vec![quorate_protocol::Member { node: identity.node, incarnation: identity.incarnation }];
+        });
         let leader = other(|identity| identity.leadership = Leadership::Configured(node(3)));
         let durability = other(|identity| identity.durability = Durability::Os);
         for settings in [quorum, leader, durability] {
