@@ -182,12 +182,13 @@ impl Cluster {
     }
 
     /// A node may not have noticed yet that the previous link is gone, may not know the other one as a member, or may
-    /// be called before it has joined. A member refuses no settings of an empty node.
+    /// be called before it has joined and got an entry. A member refuses no settings of an empty node.
     fn check_hello_refusal(&self, host: Host, refusal: &HelloRefusal) {
         let machine = &self.machines[host];
+        let has_entries = machine.replica().is_some_and(|replica| replica.last() > 0);
         match refusal {
             HelloRefusal::NodeTaken { .. } | HelloRefusal::UnknownNode(_) => {}
-            HelloRefusal::OtherSettings(_) if !machine.has_formed && !self.is_founder(machine) => {}
+            HelloRefusal::OtherSettings(_) if !has_entries && !self.is_founder(machine) => {}
             _ => panic!("{machine} refuses another node: {refusal}"),
         }
     }
