@@ -33,7 +33,7 @@ pub(crate) fn to_list(listed: &[String], former: &[String], present: &[String]) 
             addresses.push(address.clone());
         }
     }
-    // The operator's addresses come first, so they are the last to give way.
+    // The operator's addresses come first, so they are dropped last.
     while addresses.len() > REPLICAS_MAX.into()
         && let Some(other) = addresses.iter().rposition(|address| !present.contains(address))
     {
