@@ -335,7 +335,7 @@ pub use api::watch::{Batches, Events, Watch};
 pub use api::write::{Progress, WriteCall};
 pub use cluster::driver::Driver;
 pub use model::credentials::Certificates;
-pub use model::error::{Appended, Error, ErrorKind, Unknown, Why};
+pub use model::error::{Appended, Error, ErrorKind, Explained, Unknown, Unreachable, Why};
 pub use model::event::Event;
 pub use model::reply::{
     Change, Entry, EntryPage, KeyValue, Lookup, Lookups, NodeStatus, Page, Value, Written,

@@ -62,7 +62,7 @@ pub enum Reason {
 }
 
 /// How the messages of refusals begin, as patterns for [`after`].
-const PHRASES: [(&str, Reason); 18] = [
+const PHRASES: [(&str, Reason); 13] = [
     ("moved: ", Reason::Moved),
     ("across slots: ", Reason::AcrossSlots),
     ("this cluster takes only clients ", Reason::Unauthenticated),
@@ -76,23 +76,15 @@ const PHRASES: [(&str, Reason); 18] = [
     ("one write can change the deadlines of at most ", Reason::TooLarge),
     ("a connection can have * watches", Reason::TooManyWatches),
     ("a connection has up to * watches", Reason::TooManyWatches), // Release 0.1.0.
-    // The following refusals are sent as enum variants. They become text when a client adds where they have happened.
-    ("the leader accepts no writes: the memory is at its limit", Reason::MemoryFull),
-    ("the leader accepts no writes: the disk is full", Reason::DiskFull),
-    ("the changes after entry * are no longer kept", Reason::HistoryLost),
-    ("the node that answered does not support the request: ", Reason::Unsupported),
-    ("too many connections are open to the refusing node", Reason::TooManyConnections),
 ];
 
 /// The reason with which the message of a refusal begins.
-#[doc(hidden)]
-pub fn of_message(message: &str) -> Option<Reason> {
+fn of_message(message: &str) -> Option<Reason> {
     PHRASES.iter().find_map(|(phrase, reason)| after(phrase, message).map(|_| *reason))
 }
 
 /// The rest of a text that begins with `pattern`, in which `*` stands for a number, a word or a user's name.
-#[doc(hidden)]
-pub fn after<'a>(pattern: &str, text: &'a str) -> Option<&'a str> {
+fn after<'a>(pattern: &str, text: &'a str) -> Option<&'a str> {
     let is_in_word = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
     let mut parts = pattern.split('*');
     let rest = text.strip_prefix(parts.next()?)?;

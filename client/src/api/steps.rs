@@ -11,7 +11,7 @@ use quorate_protocol::request::{Acks, Expected, Mutation, Operation, Write, Writ
 
 use super::Data;
 use crate::cluster::link::{Outgoing, Traffic, encode_extension};
-use crate::{Condition, Error};
+use crate::{Condition, Error, Refusal};
 
 #[derive(Debug)]
 pub(super) enum Steps<'a> {
@@ -142,7 +142,8 @@ impl<'a> Steps<'a> {
         let write = self.as_steps();
         write.check().map_err(|invalid| match invalid {
             InvalidWrite::Request(invalid) => Error::Invalid(invalid),
-            invalid => Error::bad_request(invalid),
+            // Every node would answer this.
+            invalid => Refusal::BadRequest(invalid.to_string()).into(),
         })?;
         // The encoding of a batch may take gigabytes, because the batch may refer to the same large value
         // thousands of times. So check its size first.

@@ -161,7 +161,7 @@ impl TryFailure {
     fn to_error(&self) -> Error {
         match self {
             Self::Refused(refusal) => Error::Refused(refusal.clone()),
-            Self::Unsent(error) | Self::Lost(error) => Error::Unreachable(error.text()),
+            Self::Unsent(error) | Self::Lost(error) => error.to_error(),
             Self::Full => Error::InFlight,
             Self::Late | Self::Uncommitted(_) => Error::Deadline,
         }
@@ -384,7 +384,7 @@ mod tests {
         let expired = LinkError::at("a:7401", "its certificate has expired");
         attempts.note_failure(TryFailure::Unsent(expired.clone()));
         attempts.note_failure(TryFailure::Refused(not_leader("a:7401")));
-        assert_eq!(attempts.timeout_error(), Error::Unreachable(expired.text()));
+        assert_eq!(attempts.timeout_error(), expired.to_error());
         attempts.note_failure(TryFailure::Refused(not_leader("a:740")));
         assert_eq!(attempts.timeout_error(), Error::Refused(not_leader("a:740")), "another node leads now");
     }
@@ -494,7 +494,7 @@ mod tests {
             attempts.note_failure(TryFailure::Unsent(LinkError::in_client("it is not there"))),
             RetryDecision::Retry
         );
-        assert_eq!(attempts.timeout_error(), Error::Unreachable("it is not there".into()));
+        assert_eq!(attempts.timeout_error(), LinkError::in_client("it is not there").to_error());
     }
 
     #[test]
@@ -557,7 +557,7 @@ mod tests {
             assert_eq!(attempts.note_failure(failure), RetryDecision::Retry);
             attempts.timeout_error()
         };
-        assert_eq!(then(unsent()), Error::Unreachable("it is not there".into()));
+        assert_eq!(then(unsent()), LinkError::in_client("it is not there").to_error());
         assert_eq!(then(TryFailure::Full), Error::InFlight);
         assert_eq!(then(unsent()), Error::InFlight);
         for reason in ["forming", "starting"] {

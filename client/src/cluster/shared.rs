@@ -365,7 +365,7 @@ impl Shared {
     /// Returns the error for a call that has run out of time without an answer from any server.
     pub(crate) fn unanswered_error(self: &Arc<Self>) -> Error {
         let error = self.leader_link().connection_error();
-        self.refine_error(error.map_or(Error::Deadline, |error| Error::Unreachable(error.text())))
+        self.refine_error(error.map_or(Error::Deadline, |error| error.to_error()))
     }
 
     /// Returns the error of a call that has run out of time. If a node has answered and only the leader is out
@@ -375,7 +375,7 @@ impl Shared {
             && let Some(other_node) = lock(&self.servers).route.other_node_at_address_of(leader)
         {
             let why = format!("it leads to node {other_node}, but each node needs an address of its own");
-            return Error::out_of_reach(other_node, leader.node, &LinkError::at(&leader.address, why));
+            return LinkError::at(&leader.address, why).to_error_of_leader(other_node, leader.node);
         }
         let leader_error = || {
             let servers = lock(&self.servers);
@@ -384,7 +384,7 @@ impl Shared {
             let leader = servers.route.node(index)?;
             let link = servers.links.get(index)?.clone();
             drop(servers);
-            link.connection_error().map(|cause| Error::out_of_reach(reached_node, leader, &cause))
+            link.connection_error().map(|cause| cause.to_error_of_leader(reached_node, leader))
         };
         match error {
             Error::Unreachable(_) | Error::Refused(Refusal::NotLeader { leader: Some(_) }) => {

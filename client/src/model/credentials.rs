@@ -4,11 +4,11 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
-use quorate_protocol::response::Refusal;
+use quorate_protocol::reason::{self, Reason};
 use quorate_protocol::user;
 use quorate_tls::{Owner, Session, Tls, TlsError};
 
-use crate::model::error::{Error, NO_TOKEN, NOT_ENCRYPTED};
+use crate::model::error::{Error, NOT_ENCRYPTED};
 use crate::model::lock;
 
 /// A token, which should have the form `NAME.SECRET`. Its `Debug` output has only the name.
@@ -28,7 +28,8 @@ impl AccessToken {
         if user::name_in_token(&self.0).is_some() {
             return Ok(());
         }
-        Err(Error::Refused(Refusal::BadRequest(NO_TOKEN.into())))
+        // Every node would answer this.
+        Err(reason::malformed_token().into())
     }
 
     pub(crate) fn as_bytes(&self) -> &[u8] {
@@ -101,7 +102,7 @@ impl TlsFiles {
         if matches!(&self.source, TlsSource::Directory(directory, _) if directory.is_dir()) {
             return Ok(());
         }
-        let refusal = |error| Error::Refused(Refusal::BadRequest(format!("{NOT_ENCRYPTED}{error}")));
+        let refusal = |error| Error::refused(Reason::Tls, format_args!("{NOT_ENCRYPTED}{error}"));
         self.begin().map(drop).map_err(refusal)
     }
 

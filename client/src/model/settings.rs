@@ -65,6 +65,7 @@ impl Default for Settings {
 /// If a replica hangs or cannot be reached, the reads that discover this are delayed. After that, the replica
 /// gets no reads while another one can answer, until it has answered a probe of the client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
 pub enum ReadFrom {
     /// The replica with the lowest measured latency.
     #[default]
@@ -75,6 +76,7 @@ pub enum ReadFrom {
 
 /// What a call does when the limit on calls in flight is reached.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
 pub enum WhenFull {
     /// The call waits until another call ends, but not longer than its deadline.
     #[default]

@@ -14,7 +14,7 @@ use std::net::{IpAddr, SocketAddr};
 use quorate_protocol::limits::REPLICAS_MAX;
 use quorate_protocol::reason::Reason;
 
-use crate::model::error::Error;
+use crate::model::error::{Error, Explained};
 
 /// The addresses to list for a region whose members advertise `present`, and have advertised `former` before.
 pub(crate) fn to_list(listed: &[String], former: &[String], present: &[String]) -> Vec<String> {
@@ -74,7 +74,7 @@ pub fn if_replaced(name: &str) -> String {
 /// The error of a call to a region's listed addresses, with what to do if it has not answered there.
 pub(crate) fn explained(name: &str, error: Error) -> Error {
     match error.reason() {
-        Reason::ClusterReplaced => Error::bad_request(if_replaced(name)),
+        Reason::ClusterReplaced => Explained::quoting(error.of_region(name), if_replaced(name)).into(),
         Reason::Unavailable => error.of_region(name).advised(&if_moved(name)),
         _ => error.of_region(name),
     }

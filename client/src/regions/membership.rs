@@ -110,8 +110,7 @@ impl Plan {
             sent.map_err(|error| error.advised(&how_to_give_up(self.name(drain.from))))?;
         }
         let written = self.write(network, progress).await;
-        written
-            .map_err(|error| if error.kind() == ErrorKind::Refused { Error::in_part(&error) } else { error })
+        written.map_err(|error| if error.kind() == ErrorKind::Refused { error.in_part() } else { error })
     }
 
     async fn write(&self, network: &dyn Network, progress: Progress<'_>) -> Result<(), Error> {
@@ -210,7 +209,7 @@ impl Plan {
     }
 
     fn of_link(&self, (from, to): (ClusterIndex, ClusterIndex), error: ReplicationError) -> Error {
-        error.into_error().of_region(&format!("{} to {}", self.name(from), self.name(to)))
+        error.into_error().between_regions(self.name(from), self.name(to))
     }
 
     fn of(&self, at: ClusterIndex) -> impl Fn(Error) -> Error {

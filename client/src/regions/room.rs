@@ -54,7 +54,19 @@ async fn measure(network: &dyn Network, at: ClusterIndex, prefix: &[u8]) -> Resu
 async fn check_room(network: &dyn Network, at: ClusterIndex, size: Size) -> Result<(), Error> {
     match network.ask(at, Request::Room(size), PATIENCE).await? {
         Answer::Room { bytes, bytes_max } if bytes <= bytes_max => Ok(()),
-        Answer::Room { bytes, bytes_max } => Err(Error::region_full(bytes, bytes_max)),
+        Answer::Room { bytes, bytes_max } => Err(full(bytes, bytes_max)),
         _ => Err(Error::BadAnswer),
     }
+}
+
+/// The error for a new region that would need `bytes` of memory.
+fn full(bytes: u64, bytes_max: u64) -> Error {
+    const MIB: u64 = 1 << 20;
+    let why = format!(
+        "it has no memory for the shared keys and their timestamps: it needs about {} MiB, and its limit is {} \
+         MiB. Restart its nodes with a larger --memory-mib",
+        bytes.div_ceil(MIB),
+        bytes_max / MIB
+    );
+    Error::refused(Reason::MemoryFull, why)
 }

@@ -19,7 +19,7 @@ use quorate_protocol::shard::{
 };
 
 use super::{Boxed, Router, unknown};
-use crate::model::error::Error;
+use crate::model::error::{Error, ErrorKind, Explained};
 use crate::runtime::{self, Timer};
 
 /// The most slots of one move. Each move walks through all keys of its source, so there should be few.
@@ -217,7 +217,7 @@ impl Mover<'_> {
         progress.stage = if ticket.is_some() { MoveStage::Moved } else { MoveStage::Aborted };
         (self.progress)(&progress);
         if is_full && ticket.is_none() {
-            return Err(Error::target_full(to));
+            return Err(target_full_error(to));
         }
         Ok(ticket.is_some())
     }
@@ -305,6 +305,14 @@ impl std::fmt::Debug for Mover<'_> {
 /// Says which shard has failed, unless the error names it already.
 fn error_with_shard(shard: ShardId, error: Error) -> Error {
     if error == unknown(shard) { error } else { error.of_shard(shard) }
+}
+
+fn target_full_error(shard: ShardId) -> Error {
+    let why = format!(
+        "shard {shard} has no memory for more keys: restart its nodes with a larger --memory-mib, or move fewer \
+         slots to it"
+    );
+    Explained { shard: Some(shard), ..Explained::new(ErrorKind::Refused, Reason::MemoryFull, why) }.into()
 }
 
 fn needs_repair_error(shard: ShardId) -> Error {

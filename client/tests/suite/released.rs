@@ -16,11 +16,10 @@ use quorate_client::load::{
     key_number, run,
 };
 use quorate_client::{
-    Acks, Appended, Builder, Change, Client, Consistency, Data, Driver, Durability, Error, ErrorKind,
-    Expected, GetCall, HelloRefusal, Index, InvalidRequest, InvalidToken, KeyValue, Lookup, NodeId, NodeSet,
-    NodeStatus, Obstacle, Page, Progress, Range, RangeEnd, ReadFrom, Receipt, Refusal, Role, Scan,
-    SessionError, SessionToken, Status, Term, Unknown, Value, Watch, WhenFull, Why, WriteCall, WriteResult,
-    Written, limits, prefix,
+    Acks, Builder, Change, Client, Consistency, Data, Driver, Durability, Error, ErrorKind, Expected,
+    GetCall, Index, InvalidRequest, InvalidToken, KeyValue, Lookup, NodeId, NodeSet, NodeStatus, Obstacle,
+    Page, Progress, Range, RangeEnd, ReadFrom, Reason, Receipt, Refusal, Role, Scan, SessionToken, Status,
+    Term, Value, Watch, WhenFull, WriteCall, WriteResult, Written, limits, prefix,
 };
 use quorate_server::testing::TestCluster;
 use smol::LocalExecutor;
@@ -171,79 +170,17 @@ fn all_fields(status: &Status<'_>) {
     }
 }
 
-/// Says who must act on an error, as an application does. The function names every error, so that this test
-/// does not compile if another error is added.
-fn who_must_act(error: &Error) -> &'static str {
-    match error {
-        Error::NoServers | Error::InvalidServer(_) | Error::TooManyWatches | Error::Closed => "the setup",
-        Error::Invalid(
-            InvalidRequest::EmptyKey
-            | InvalidRequest::KeyTooLong(_)
-            | InvalidRequest::ValueTooLong(_)
-            | InvalidRequest::EmptyBatch
-            | InvalidRequest::BatchTooLong(_)
-            | InvalidRequest::EmptyRange,
-        )
-        | Error::RequestTooLong(_)
-        | Error::Typed(_) => "the caller",
-        Error::Refused(refusal) => match refusal {
-            Refusal::NotLeader { leader: _ }
-            | Refusal::NoQuorum { have: _, need: _ }
-            | Refusal::NotReady(_)
-            | Refusal::Overloaded(_)
-            | Refusal::Behind { applied: _ }
-            | Refusal::Stopping => "nobody",
-            Refusal::BadRequest(_) | Refusal::Unsupported(_) | Refusal::BadFrame(_) => "the caller",
-            Refusal::Blocked(Obstacle::DiskFull | Obstacle::MemoryFull | Obstacle::DiskStalled) => {
-                "the operator"
-            }
-            Refusal::TokenLost | Refusal::HistoryLost { after: _, oldest: _ } => "the reader",
-            Refusal::Session(
-                SessionError::Expired
-                | SessionError::SequenceReused
-                | SessionError::SequencePassed
-                | SessionError::SequenceBeyondWindow,
-            ) => "the writer",
-        },
-        Error::HelloRefused { server: _, refusal } => match refusal {
-            HelloRefusal::TooManyConnections | HelloRefusal::Stopping => "nobody",
-            HelloRefusal::NotQuorate
-            | HelloRefusal::Version(_)
-            | HelloRefusal::Malformed
-            | HelloRefusal::WrongRole(_)
-            | HelloRefusal::OtherCluster(_)
-            | HelloRefusal::UnknownNode(_)
-            | HelloRefusal::OtherIncarnation { node: _, expected: _ }
-            | HelloRefusal::OtherSettings(_)
-            | HelloRefusal::OtherFormation(_)
-            | HelloRefusal::NodeTaken { node: _, incumbent: _, newcomer: _ } => "the setup",
-        },
-        Error::OutcomeUnknown(Unknown { why, appended: None | Some(Appended { index: _, copies: _ }) }) => {
-            match why {
-                Why::ConnectionLost(_) | Why::Deadline | Why::Uncommitted | Why::Session(_) => "the writer",
-                _ => "the reader of the message",
-            }
-        }
-        Error::Unreachable(_) | Error::InFlight | Error::Stale(_) | Error::Deadline => "nobody",
-        Error::BadAnswer => "the operator",
-    }
-}
-
 #[test]
-fn errors_say_who_must_act() {
+fn wrong_arguments_have_the_variants_that_the_manual_names() {
     let nowhere: [&str; 0] = [];
-    let errors = [
-        (Client::connect(nowhere).err(), "the setup", ErrorKind::Refused),
-        (Client::connect(["no port"]).err(), "the setup", ErrorKind::Refused),
-    ];
-    for (error, actor, kind) in errors {
-        let error = error.unwrap();
-        assert_eq!((who_must_act(&error), error.kind()), (actor, kind), "{error}");
-    }
+    assert_eq!(Client::connect(nowhere).err(), Some(Error::NoServers));
+    assert!(matches!(Client::connect(["no port"]), Err(Error::InvalidServer(_))));
+    let token = Client::builder().servers(["127.0.0.1:1"]).token("no token").connect().unwrap_err();
+    assert!(matches!(token, Error::Refused(_)) && token.reason() == Reason::Unauthenticated, "{token:?}");
     let client = Client::connect(["127.0.0.1:1"]).unwrap();
     let long = client.set(vec![b'k'; limits::KEY_BYTES_MAX + 1], "").wait().unwrap_err();
     assert_eq!(long, Error::Invalid(InvalidRequest::KeyTooLong(limits::KEY_BYTES_MAX + 1)));
-    assert_eq!((who_must_act(&long), long.kind()), ("the caller", ErrorKind::Refused));
+    assert_eq!(long.kind(), ErrorKind::Refused);
 }
 
 /// A store that takes every write and has nothing to read. Applications implement `Target` like this to

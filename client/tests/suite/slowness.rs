@@ -113,7 +113,10 @@ fn a_call_that_is_held_back_in_an_outage_names_the_silent_server() {
     let brief = client.with_deadline(Duration::from_secs(1));
     sim.run(brief.ping()).unwrap_err();
     let error = sim.run(brief.set("held", vec![0; 1 << 20])).unwrap_err();
-    assert!(matches!(&error, Error::Unreachable(why) if why.starts_with(&server.address())), "{error}");
+    assert!(
+        matches!(&error, Error::Unreachable(why) if why.to_string().starts_with(&server.address())),
+        "{error}"
+    );
     sim.run(sent).unwrap();
 }
 

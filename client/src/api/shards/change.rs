@@ -5,12 +5,12 @@ use std::sync::Arc;
 use quorate_protocol::reason::Reason;
 use quorate_protocol::shard::{Location, Map, Report, Request, ShardId, Slots, Standing, Step};
 
-use super::look::{Look, advised, ask, refused_at};
+use super::look::{Look, ask, refused_at};
 use super::{Shards, overtaken, safety, secret, users};
 use crate::shards::overview::{ClusterReport, FlawKind, Plan, Survey, drain, taken};
 use crate::shards::plan::{PlannedMove, balance};
 use crate::shards::{Boxed, Copies, Mover, Router, join_all, unknown};
-use crate::{Client, Error};
+use crate::{Client, Error, Explained};
 
 /// How often a removal empties its shard while other commands give it slots.
 const DRAINS_MAX: u32 = 12;
@@ -99,7 +99,10 @@ impl<'a> Resharding<'a> {
             self.mover().step(first, self.with_standing(shard, Standing::Removed)?).await?;
         }
         self.empty(shard).await.map_err(|error| match error.reason() {
-            Reason::MemoryFull => advised(error, &self.survey.way_back(|leaving, _| leaving == shard)),
+            Reason::MemoryFull => {
+                let message = format!("{error}{}", self.survey.way_back(|leaving, _| leaving == shard));
+                Explained::quoting(error, message).into()
+            }
             _ => error,
         })?;
         self.finish().await?;
@@ -141,7 +144,7 @@ impl<'a> Resharding<'a> {
         };
         if !moves.iter().all(is_checked) {
             self.finish().await?;
-            self.shards.check_targets(&self.survey, &moves).await.map_err(|error| Error::in_part(&error))?;
+            self.shards.check_targets(&self.survey, &moves).await.map_err(Error::in_part)?;
         }
         for PlannedMove { to, slots, .. } in moves {
             self.mover().move_slots(&slots, to).await?;

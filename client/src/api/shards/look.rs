@@ -23,7 +23,7 @@ use crate::model::settings::Settings;
 use crate::runtime::{self, Stream, Timer};
 use crate::shards::join_all;
 use crate::shards::overview::{ClusterReport, FlawKind, Silent, Survey};
-use crate::{Client, Consistency, Error, Refusal, internal};
+use crate::{Client, Consistency, Error, Unreachable, internal};
 
 /// The longest wait for an address that a command can do without.
 pub(super) const GRACE_MAX: Duration = Duration::from_secs(3);
@@ -304,23 +304,17 @@ pub(super) async fn ask(client: &Client, request: Request) -> Result<Report, Err
 /// Says which address has refused the client, and what helps if a backup has older users.
 pub(super) fn refused_at(address: &str, error: Error) -> Error {
     match error.reason() {
-        _ if matches!(&error, Error::Refused(refusal) if refusal.is_stranger()) => {
-            advised(error, &format!("; that is the answer of {address}"))
+        _ if error.is_stranger() => {
+            error.advised(&format!("that is the answer of {address}"))
         }
-        Reason::Unauthenticated | Reason::NotAllowed => advised(
-            error,
+        Reason::Unauthenticated | Reason::NotAllowed => error.advised(
             &format!(
-                "; that is the answer of {address}. If it was restored with older users, restore the same moment again with \
+                "that is the answer of {address}. If it was restored with older users, restore the same moment again with \
                  `quorate-server restore --without-users`: the repair gives it those of the other shards"
             ),
         ),
         _ => error,
     }
-}
-
-/// Adds to the text of a refusal, which keeps its reason.
-pub(super) fn advised(error: Error, advice: &str) -> Error {
-    Refusal::BadRequest(format!("{error}{advice}")).into()
 }
 
 fn connect(client: &Client, servers: Vec<String>, cluster_id: Option<ClusterId>) -> Client {
@@ -357,7 +351,8 @@ pub(super) async fn unless_closed<T>(
                 future::pending::<()>().await;
             }
         }
-        Err(Error::Unreachable(format!("no node listens at {}", addresses.join(",")).into()))
+        let why = format!("no node listens at {}", addresses.join(","));
+        Err(Error::Unreachable(Unreachable::new(Reason::Unavailable, &why)))
     };
     future::or(call, closed).await
 }

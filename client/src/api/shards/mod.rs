@@ -270,7 +270,7 @@ pub fn client_at(client: &Client, cluster: &ClusterReport) -> Client {
 }
 
 fn overtaken() -> Error {
-    Error::in_part(&"another command is changing the shards")
+    Error::bad_request("another command is changing the shards").in_part()
 }
 
 fn secret() -> Secret {

@@ -50,7 +50,7 @@ impl Resharding<'_> {
             stopped: self.survey.usurpers().map(ClusterReport::shard).collect(),
         };
         tell(&self.look, &self.survey).await?;
-        self.plan.hindrance.as_ref().map_or(Ok(()), |error| Err(Error::in_part(error)))?;
+        self.plan.hindrance.clone().map_or(Ok(()), |error| Err(error.in_part()))?;
         // A restored shard may have users who have been removed since, so it gets the newest before it serves.
         let newest = self.users_source().ok_or(Error::BadAnswer)?;
         users::align(&self.look, newest, &Vec::from_iter(self.clusters())).await?;
@@ -88,7 +88,7 @@ impl Resharding<'_> {
     /// Looks and decides again, and fails unless the same clusters are the shards.
     async fn confirm(&mut self, task: &Task) -> Result<(), Error> {
         self.survey = self.look.again().await;
-        let plan = decide(&self.survey, task, false).map_err(|error| Error::in_part(&error))?;
+        let plan = decide(&self.survey, task, false).map_err(Error::in_part)?;
         if plan.hindrance.is_some() || self.clusters().any(|cluster| !cluster.is_in(&plan.map)) {
             return Err(overtaken());
         }

@@ -94,10 +94,10 @@ pub(super) async fn await_copies(
         } else if runtime::elapsed(since) > client.deadline && is_forced {
             return Ok(());
         } else if runtime::elapsed(since) > client.deadline {
-            return Err(Error::in_part(&format!(
+            return Err(Error::bad_request(format!(
                 "shard {from} keeps its copy of the moved keys, as node {node} of shard {to} lacks them: start that \
                  node, or use --force"
-            )));
+)).in_part());
         }
         Timer::after(POLL).await;
         target = leader_of(client, to).await?;

@@ -91,7 +91,7 @@ impl Call<'_> {
                 if matches!(self.policy, Policy::Brief)
                     && error.refusal == Some(HelloRefusal::TooManyConnections) =>
             {
-                return Err(Error::Unreachable(error.text()));
+                return Err(error.to_error());
             }
             Answer::LateUnsent => return Err(self.timeout_error()),
             Answer::Closed => return Err(self.attempts.error_or_unknown(Error::Closed)),

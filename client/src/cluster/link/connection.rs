@@ -192,7 +192,7 @@ fn permanent_error(link: &Link, error: &ConnectError) -> Option<Error> {
         ConnectError::Refused(refusal) if is_permanent(refusal) => {
             Some(Error::HelloRefused { server: link.address.clone(), refusal: refusal.clone() })
         }
-        ConnectError::Unprotected(_) => Some(Error::Refused(Refusal::BadRequest(error.to_string()))),
+        ConnectError::Unprotected(_) => Some(Error::bad_request(error)),
         _ => None,
     }
 }

@@ -115,6 +115,7 @@ impl Link {
     pub(super) fn note_connect_failure(&self, error: &ConnectError, pause: Duration) {
         let reason = match error {
             ConnectError::Refused(refusal) => LinkError::refused(&self.address, refusal),
+            ConnectError::Tls(_) => LinkError::without_tls(&self.address, error),
             _ => LinkError::at(&self.address, error),
         };
         let mut wakers = Vec::new();

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_protocol::Durability;
 use quorate_protocol::health::Problem;
-use quorate_protocol::response::{FollowerStatus, Refusal, Role, Status};
+use quorate_protocol::reason::Reason;
+use quorate_protocol::response::{FollowerStatus, Role, Status};
 use quorate_protocol::shard::{ShardId, Slots, Standing};
 use quorate_protocol::vitals::Usage;
 
 use super::{ClusterReport, Survey};
-use crate::model::error::{Error, Space, lack_of_space};
+use crate::model::error::{Error, ErrorKind, Explained};
 use crate::model::reply::NodeStatus;
 use crate::shards::plan::PlannedMove;
 
@@ -66,8 +67,8 @@ pub(crate) fn check(survey: &Survey, inspection: &Inspection, moves: &[PlannedMo
             target.health_objection(),
         ]);
     }
-    // A lack of space comes first, because programs read the reason from the first words of the error.
-    lasting.splice(..0, gains.iter().map(|(to, gain)| side(*to)?.space_objection(gain)));
+    let lacks: Vec<_> = gains.iter().filter_map(|(to, gain)| side(*to)?.lack_of_space(gain)).collect();
+    lasting.splice(..0, lacks.iter().map(|lack| Some(lack.to_string())));
     let mut said = BTreeSet::new();
     let all: Vec<_> = lasting
         .iter()
@@ -78,10 +79,11 @@ pub(crate) fn check(survey: &Survey, inspection: &Inspection, moves: &[PlannedMo
         .collect();
     let way_back = survey.way_back(|_, standing| standing == Standing::Leaving);
     let text = format!("{}. To move anyway, use --force{way_back}", all.join(". Also, "));
-    match lasting.iter().any(Option::is_some) {
-        true => Err(Refusal::BadRequest(text).into()),
-        false if all.is_empty() => Ok(()),
-        false => Err(Error::Unreachable(text.into())),
+    match lacks.into_iter().next() {
+        Some(lack) => Err(Explained { message: text, ..lack }.into()),
+        None if lasting.iter().any(Option::is_some) => Err(Error::bad_request(text)),
+        None if all.is_empty() => Ok(()),
+        None => Err(Explained::new(ErrorKind::Retryable, Reason::Unavailable, text).into()),
     }
 }
 
@@ -134,16 +136,26 @@ impl Side<'_> {
         ))
     }
 
-    fn space_objection(&self, gain: &Usage) -> Option<String> {
+    fn lack_of_space(&self, gain: &Usage) -> Option<Explained> {
         let shard = self.seen.shard();
-        let lack =
-            |space, gain: u64, free: u64| (gain > free).then(|| lack_of_space(shard, space, gain, free));
+        let lack = |reason, what, remedy, gain: u64, free: u64| {
+            let [gain, free] = [gain, free].map(|bytes| bytes as f64 / f64::from(1 << 20));
+            let why = format!(
+                "shard {shard} has no {what} for more keys: it would get about {gain:.1} MiB, and has capacity for \
+                 {free:.1} MiB. {remedy}, or add a shard"
+            );
+            Explained { shard: Some(shard), ..Explained::new(ErrorKind::Refused, reason, why) }
+        };
         self.nodes.iter().flatten().find_map(|Inspected { status, usage, .. }| {
             let limit = status.view().memory_bytes_max;
             let memory = (limit - limit / SPARE_MEMORY_PARTS).saturating_sub(usage.memory_bytes);
             let disk = usage.disk_bytes_max.unwrap_or(u64::MAX).saturating_sub(usage.disk_bytes);
-            lack(Space::Memory, gain.memory_bytes, memory)
-                .or_else(|| lack(Space::Disk, gain.disk_bytes, disk))
+            if gain.memory_bytes > memory {
+                let remedy = "Restart its nodes with a larger --memory-mib";
+                return Some(lack(Reason::MemoryFull, "memory", remedy, gain.memory_bytes, memory));
+            }
+            (gain.disk_bytes > disk)
+                .then(|| lack(Reason::Other, "disk space", "Enlarge its disks", gain.disk_bytes, disk))
         })
     }
 

@@ -1,11 +1,11 @@
 //! Finds what is wrong with a sharded cluster, and how to repair it. `quorate status` and all commands share this code.
 
-use quorate_protocol::response::Refusal;
+use quorate_protocol::reason::Reason;
 use quorate_protocol::shard::{Map, ShardId};
 
 use super::fitness::{clocks_differ, wrong_address_warning};
 use super::{ClusterReport, Survey};
-use crate::model::error::{Error, ErrorKind};
+use crate::model::error::{Error, ErrorKind, Explained};
 
 /// What can be wrong, the worst first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -75,15 +75,15 @@ pub struct Flaw {
     pub text: String,
     /// The command that repairs the flaw, if one command is enough.
     pub command: Option<String>,
-    /// Whether the flaw may end by itself.
-    may_pass: bool,
+    /// The error with which the shard has answered, or failed to.
+    cause: Option<Error>,
 }
 
 impl Flaw {
     fn new(kind: FlawKind, about: Option<&ClusterReport>, text: String) -> Self {
         let (shard, servers) =
             (about.map(ClusterReport::shard), about.map(ClusterReport::addresses).unwrap_or_default());
-        Self { kind, shard, servers, text, command: None, may_pass: false }
+        Self { kind, shard, servers, text, command: None, cause: None }
     }
 
     fn mended_by(self, command: String) -> Self {
@@ -93,11 +93,11 @@ impl Flaw {
 
 impl From<Flaw> for Error {
     fn from(flaw: Flaw) -> Self {
-        if flaw.may_pass {
-            Self::Unreachable(flaw.text.into())
-        } else {
-            Refusal::BadRequest(flaw.text).into()
-        }
+        let explained = match flaw.cause {
+            Some(cause) => Explained::quoting(cause, flaw.text),
+            None => Explained::new(ErrorKind::Refused, Reason::Other, flaw.text),
+        };
+        Explained { shard: flaw.shard, ..explained }.into()
     }
 }
 
@@ -258,7 +258,7 @@ impl Survey {
         Some(Flaw {
             shard: Some(shard),
             servers: servers.unwrap_or_default(),
-            may_pass: error.is_some_and(|error| error.kind() != ErrorKind::Refused),
+            cause: error.cloned(),
             ..Flaw::new(FlawKind::NotReached, None, text)
         })
     }

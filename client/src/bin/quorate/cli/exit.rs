@@ -72,11 +72,22 @@ pub(super) enum Exit {
 pub(super) struct Failure {
     pub(super) exit: Exit,
     pub(super) message: String,
+    /// Why the cluster has refused, if a call has failed.
+    pub(super) reason: Option<Reason>,
 }
 
 impl Failure {
     pub(super) fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, message: message.into() }
+        Self { exit, message: message.into(), reason: None }
+    }
+
+    /// The failure of a call, in other words than its error has.
+    pub(super) fn of_call(error: &Error, message: String) -> Self {
+        Self { exit: exit_of(error), message, reason: Some(error.origin().reason()) }
+    }
+
+    pub(super) fn reworded(self, words: impl FnOnce(String) -> String) -> Self {
+        Self { message: words(self.message), ..self }
     }
 }
 
@@ -97,7 +108,7 @@ impl From<Error> for Failure {
             Error::Deadline => "; allow more time with --timeout, or ask `quorate status` who leads",
             error => token::advice(error),
         };
-        Self { exit: exit_of(&error), message: format!("{error}{advice}") }
+        Self::of_call(&error, format!("{error}{advice}"))
     }
 }
 
@@ -116,7 +127,7 @@ impl From<io::Error> for Failure {
             io::ErrorKind::BrokenPipe => Exit::ReaderGone,
             _ => Exit::Refused,
         };
-        Self { exit, message: format!("cannot read the input or write the output: {error}") }
+        Self::new(exit, format!("cannot read the input or write the output: {error}"))
     }
 }
 
@@ -129,7 +140,7 @@ pub(super) fn read_failure(error: Error) -> Failure {
         "{error}; the read has met an expired key, which only a write can remove; meanwhile, `get`, `scan` and \
          `export` work with --read local, which may show expired keys"
     );
-    Failure::new(exit_of(&error), message)
+    Failure::of_call(&error, message)
 }
 
 pub(super) fn absent() -> Failure {
@@ -147,7 +158,7 @@ pub(super) fn advises_to_read(error: &Error) -> bool {
 /// says that the change itself has succeeded.
 pub(super) fn printed(result: io::Result<()>, out: &mut impl Write) -> Result<(), Failure> {
     result.and_then(|()| out.flush()).map_err(|error| match Failure::from(error) {
-        Failure { exit: Exit::Refused, message } => {
+        Failure { exit: Exit::Refused, message, .. } => {
             Failure::new(Exit::Unknown, format!("{message}; the command itself has succeeded"))
         }
         failure => failure,

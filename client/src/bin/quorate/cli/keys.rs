@@ -75,7 +75,7 @@ pub(super) async fn delete_prefix(
         deletion.delete(quorate_client::prefix(prefix).into(), say).await.map_err(|error| match error {
             // A missing permission is found before the first batch.
             Error::Invalid(_) | Error::Refused(Refusal::BadRequest(_)) => error.into(),
-            error => Failure::new(exit_of(&error), format!("{error}; {advice}")),
+            error => Failure::of_call(&error, format!("{error}; {advice}")),
         })
     };
     let deleted = unless_interrupted(deleted, &advice).await?;

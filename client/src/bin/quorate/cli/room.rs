@@ -1,6 +1,6 @@
 //! Names the nodes whose disks have made a command fail. A refusal has no field for them, so the leader is asked.
 
-use quorate_client::{Builder, NodeSet, Obstacle};
+use quorate_client::{Builder, NodeSet, Obstacle, Reason};
 use quorate_protocol::room::Room;
 
 use super::exit::Failure;
@@ -8,14 +8,12 @@ use super::safety;
 
 /// Adds the nodes without room to the message of a failure for a full disk.
 pub(super) async fn name_full_disks(builder: Builder, failure: &mut Failure) {
-    // `Error::reason` would miss a refusal that an unknown outcome quotes, as `Why::InPart` holds only text.
-    let refusal = Obstacle::DiskFull.to_string();
-    if failure.message.contains(&refusal)
+    if failure.reason == Some(Reason::DiskFull)
         && let Some(nodes) = blockers(builder).await.filter(|nodes| !nodes.is_empty())
     {
         let named =
             format!("the disk is full: free some space at {}, or delete keys", safety::nodes(nodes.iter()));
-        failure.message = failure.message.replace(&refusal, &named);
+        failure.message = failure.message.replace(&Obstacle::DiskFull.to_string(), &named);
     }
 }
 

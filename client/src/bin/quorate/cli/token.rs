@@ -36,17 +36,12 @@ pub(super) fn note_missing() {
 /// What to append to the message of an error that a token could have prevented.
 pub(super) fn advice(error: &Error) -> &'static str {
     match error.reason() {
-        _ if is_stranger(error) => "",
+        _ if error.is_stranger() => "",
         Reason::Unauthenticated | Reason::NotAllowed if IS_MISSING.load(Ordering::Relaxed) => {
             "; if you have a token, set QUORATE_TOKEN or add --token-file FILE"
         }
         _ => "",
     }
-}
-
-/// Whether a cluster without users has refused this client, which no token would change.
-pub(super) fn is_stranger(error: &Error) -> bool {
-    matches!(error, Error::Refused(refusal) if refusal.is_stranger())
 }
 
 /// Returns the token in a file, or else the one in a variable; none if neither is given. Errors never

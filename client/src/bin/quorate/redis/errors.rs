@@ -110,7 +110,7 @@ pub(super) fn of_call(error: &Error) -> Reply {
 /// Whether a call has failed because the client belongs to no user. A cluster without users may refuse the proxy
 /// itself, which says nothing about a token, and which no login changes.
 pub(super) fn is_unauthenticated(error: &Error) -> bool {
-    error.reason() == Reason::Unauthenticated && !matches!(error, Error::Refused(why) if why.is_stranger())
+    error.reason() == Reason::Unauthenticated && !error.is_stranger()
 }
 
 /// Whether an error reply says that the write may have happened.

@@ -140,7 +140,7 @@ fn write_failure(first: u64, error: Error) -> Failure {
         false => reason(&error),
     };
     let message = format!("{reason}; {written}: continue with line {first}");
-    Failure::new(exit_of(&error), message)
+    Failure::of_call(&error, message)
 }
 
 /// Leaves out the error's advice to read the key before writing it again. Importing a key twice only writes the
@@ -164,10 +164,8 @@ fn input_failure(next: u64, error: io::Error) -> Failure {
         io::ErrorKind::InvalidData => {
             Failure::new(Exit::WrongUse, format!("the input is not valid text: {error}; {written}"))
         }
-        _ => {
-            let Failure { exit, message } = error.into();
-            Failure::new(exit, format!("{message}; {written}: continue with line {next}"))
-        }
+        _ => Failure::from(error)
+            .reworded(|message| format!("{message}; {written}: continue with line {next}")),
     }
 }
 

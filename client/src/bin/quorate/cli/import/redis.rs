@@ -80,17 +80,17 @@ pub(in crate::cli) async fn run(
     let ended = import.run(copy).await?;
     say_for_now("");
     let printed = printed(copier.report(&import, format, out), out);
-    let Failure { exit, message } = match (import.failed, ended) {
-        (Some((_, key, error)), _) if may_concern_one_line(&error) => Failure::new(
-            exit_of(&error),
+    let failure = match (import.failed, ended) {
+        (Some((_, key, error)), _) if may_concern_one_line(&error) => Failure::of_call(
+            &error,
             format!("the cluster refuses the key {}: {error}", shown(&key[..key.len().min(NAME_BYTES_MAX)])),
         ),
-        (Some((.., error)), _) => Failure::new(exit_of(&error), super::reason(&error)),
+        (Some((.., error)), _) => Failure::of_call(&error, super::reason(&error)),
         (None, None) => Failure::new(Exit::Stopped, "stopped by a signal"),
         (None, Some(Err(failure))) => failure,
         (None, Some(Ok(()))) => return copier.check_complete().and(printed),
     };
-    Err(Failure::new(exit, format!("{message}; not all keys are copied: run the import again")))
+    Err(failure.reworded(|message| format!("{message}; not all keys are copied: run the import again")))
 }
 
 struct Copier {

@@ -77,8 +77,9 @@ impl Source {
             answers: Answers::default(),
         };
         // Only a server that answers like Redis gets the password.
-        let pong = source.call(&[b"PING"]).await.map_err(|Failure { exit, message }| {
-            Failure::new(exit, format!("{message}; check that this is the port of a Redis without TLS"))
+        let pong = source.call(&[b"PING"]).await.map_err(|failure| {
+            failure
+                .reworded(|message| format!("{message}; check that this is the port of a Redis without TLS"))
         })?;
         match password {
             _ if is_error(&pong, "") && !is_error(&pong, "NO") => return Err(source.refusal("PING", &pong)),
@@ -213,8 +214,8 @@ impl Source {
         };
         let passes =
             ["LOADING", "BUSY", "MASTERDOWN", "CLUSTERDOWN"].iter().any(|kind| is_error(reply, kind));
-        let Failure { exit, message } = self.refused(&format!("refuses {command}: {text}"));
-        Failure::new(if passes { Exit::Later } else { exit }, message)
+        let refused = self.refused(&format!("refuses {command}: {text}"));
+        if passes { Failure { exit: Exit::Later, ..refused } } else { refused }
     }
 
     fn refused(&self, what: &str) -> Failure {

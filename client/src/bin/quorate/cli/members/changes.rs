@@ -33,11 +33,10 @@ pub(super) async fn add(
         quorums_after(before, usize::from(before.replicas()) + learners.len(), quorum)?;
     }
     let numbers: Vec<_> = learners.iter().map(|new| new.node.to_string()).collect();
-    let with_way_back = |Failure { exit, message }| {
-        Failure::new(
-            exit,
-            format!("{message}. To undo the change: `quorate members remove {}`", numbers.join(" ")),
-        )
+    let with_way_back = |failure: Failure| {
+        failure.reworded(|message| {
+            format!("{message}. To undo the change: `quorate members remove {}`", numbers.join(" "))
+        })
     };
     for new in &learners {
         let was_member = members.configuration.member(new.node).is_some();

@@ -85,7 +85,7 @@ async fn make(change: &RegionsChange<'_>) -> Result<(), Failure> {
     };
     let failure = |error: Error| match exit_of(&error) {
         Exit::Refused => error.into(),
-        exit => Failure::new(exit, format!("{error}; {advice}")),
+        _ => Failure::of_call(&error, format!("{error}; {advice}")),
     };
     let made = unless_interrupted(async { change.make().await.map_err(failure) }, &advice).await;
     say_for_now("");

@@ -131,6 +131,6 @@ pub(super) fn move_json(from: ShardId, to: ShardId, slots: &Slots) -> Json {
 fn failure(error: Error) -> Failure {
     match (exit_of(&error), error.kind()) {
         (Exit::WrongUse, _) | (_, ErrorKind::Refused) => error.into(),
-        (exit, _) => Failure::new(exit, format!("{error}; see `quorate shards`, then {RUN_AGAIN}")),
+        _ => Failure::of_call(&error, format!("{error}; see `quorate shards`, then {RUN_AGAIN}")),
     }
 }

@@ -235,7 +235,7 @@ async fn ask(server: String, builder: Builder, timeout: Duration) -> (QueriedSer
             let reason = format!("{error}{}", token::advice(&error));
             refusal = match error {
                 _ if error.kind() != ErrorKind::Refused => None,
-                Error::Refused(_) => Some(Failure::new(Exit::Refused, reason)),
+                Error::Refused(_) | Error::Explained(_) => Some(Failure::new(Exit::Refused, reason)),
                 // Scripts expect the exit code `Later` whenever no node has reported its status.
                 Error::HelloRefused { .. } => Some(Failure::new(Exit::Later, reason)),
                 _ => None,

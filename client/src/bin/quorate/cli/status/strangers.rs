@@ -10,14 +10,13 @@ use quorate_tls::AUTHORITY;
 use super::super::arguments::{Arguments, Format};
 use super::super::builder;
 use super::super::exit::{Exit, Failure};
-use super::super::token::is_stranger;
 use super::goal::{Goal, later};
 use super::{NoAnswer, QueriedServer, ask, releases, survey};
 
 /// The refusal with which a node has called this client a stranger.
 fn refusal_of(asked: &QueriedServer) -> Option<&Error> {
     match &asked.answer {
-        Err(NoAnswer::Failed(error)) if is_stranger(error) => Some(error),
+        Err(NoAnswer::Failed(error)) if error.is_stranger() => Some(error),
         _ => None,
     }
 }

@@ -38,7 +38,7 @@ pub(super) fn text(asked: &[QueriedServer]) -> String {
             Err(NoAnswer::Failed(error @ Error::HelloRefused { .. })) => {
                 text += &wrapped("", &error.to_string())
             }
-            Err(NoAnswer::Failed(Error::Unreachable(why))) => text += &wrapped("", why),
+            Err(NoAnswer::Failed(Error::Unreachable(why))) => text += &wrapped("", &why.to_string()),
             Err(error) => text += &wrapped("", &format!("{server}: {error}")),
         }
     }

@@ -35,10 +35,10 @@ pub(in crate::cli) async fn wait(
         match check_goal_once(arguments, token, goal, due.unwrap_or(0)).await {
             Ok((verdict, _)) if due.is_some() => break verdict,
             Ok((_, commit)) => held = held.or(Some((Instant::now(), commit))),
-            Err(Failure { exit: Exit::Later, message }) if began.elapsed() >= within => {
+            Err(Failure { exit: Exit::Later, message, .. }) if began.elapsed() >= within => {
                 return Err(later(format!("gave up waiting: {message}")));
             }
-            Err(Failure { exit: Exit::Later, message }) => {
+            Err(Failure { exit: Exit::Later, message, .. }) => {
                 held = None;
                 say_progress(&format!("waiting: {message}"), &mut shown_at);
             }

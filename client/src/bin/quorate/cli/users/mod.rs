@@ -52,8 +52,8 @@ pub(super) async fn run(
     // A cluster without users takes any token. With the new one, this command is still let in after the change.
     let client = builder(arguments, order.new_token).servers(&arguments.servers).connect()?;
     let shards = Shards::find(&client).await.map_err(|error| {
-        let Failure { exit, message } = error.into();
-        Failure::new(exit, format!("no user was added, because its token cannot be used: {message}"))
+        Failure::from(error)
+            .reworded(|message| format!("no user was added, because its token cannot be used: {message}"))
     })?;
     let done = if order.is_dry || order.file.is_some() {
         carry_out(&order, &client, shards, order.new_token, out).await
@@ -102,7 +102,7 @@ async fn carry_out(
             (Err(refusal), Some(shards)) if refusal.exit == Exit::Refused => {
                 shards.resume(change, refusal).await
             }
-            (Err(Failure { exit: Exit::Unknown, message }), _) => {
+            (Err(Failure { exit: Exit::Unknown, message, .. }), _) => {
                 Err(Failure::new(Exit::Unknown, format!("{message}; {look}")))
             }
             (made, _) => made,

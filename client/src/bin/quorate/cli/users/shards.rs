@@ -91,10 +91,8 @@ impl<'a> Shards<'a> {
         if missed.is_empty() {
             return Err(refusal);
         }
-        let Failure { exit, message } = refusal;
         let missed = numbered("shard", missed);
-        Err(Failure::new(
-            exit,
+        Err(refusal.reworded(|message|
             format!(
                 "{message}; but {missed} could not be asked, and may differ: run this again when all shards are up"
             ),

@@ -5,7 +5,8 @@ mod room;
 mod slowness;
 
 use quorate_client::{
-    Error, Health, HelloRefusal, Incarnation, NodeId, NodeSet, Obstacle, Problem, ProblemKind, Role, internal,
+    Error, Health, HelloRefusal, Incarnation, NodeId, NodeSet, Obstacle, Problem, ProblemKind, Reason, Role,
+    Unreachable, internal,
 };
 use quorate_protocol::handshake::NodeAddress;
 use quorate_protocol::response::{
@@ -455,7 +456,7 @@ fn what_is_wrong_with_the_machine_of_a_node_is_told_below_the_table() {
 #[test]
 fn a_server_that_says_nothing_is_named_once_with_the_reason() {
     let reason = "127.0.0.1:7403: a program listens, but no Quorate server has answered";
-    let error = Error::Unreachable(reason.into()).into();
+    let error = Error::Unreachable(Unreachable::new(Reason::Unavailable, reason)).into();
     let text = summary::text(&[answered(status(1)), QueriedServer { answer: Err(error), ..silent(3) }]);
     assert!(text.ends_with(&format!("┘\n{reason}\n")), "{text}");
 }
@@ -475,7 +476,7 @@ fn a_server_that_refuses_the_connection_is_named_once() {
 #[test]
 fn nodes_that_fail_to_encrypt_are_not_said_to_be_down() {
     let error =
-        Error::Unreachable("a:1: no encrypted connection: the other side does not use TLS".into()).into();
+        Error::Unreachable(Unreachable::new(Reason::Tls, "a:1: the other side does not use TLS")).into();
     let plain = QueriedServer { answer: Err(error), ..silent(2) };
     assert!(super::no_answer(&[silent(1), plain]).contains("--tls"));
     assert!(super::no_answer(&[silent(1)]).contains("that the nodes run"));
