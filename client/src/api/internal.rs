@@ -186,6 +186,10 @@ pub fn bad_request(why: &str) -> Error {
     Error::bad_request(why)
 }
 
+pub fn reworded(error: Error, message: &str) -> Error {
+    crate::Explained::quoting(error, message.into()).into()
+}
+
 pub fn of_region(error: Error, name: &str) -> Error {
     error.of_region(name)
 }

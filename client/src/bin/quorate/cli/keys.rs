@@ -8,7 +8,7 @@ use quorate_client::internal::{self, Deletion};
 use quorate_client::{Acks, Client, Error, Refusal, Ttl};
 
 use super::arguments::{Acknowledged, Format, TimeToLive};
-use super::exit::{Exit, Failure, absent, exit_of, printed, read_failure, say};
+use super::exit::{Exit, Failure, absent, printed, read_failure, say};
 use super::output::{self, Kind};
 use super::signals::unless_interrupted;
 use super::write;

@@ -43,7 +43,7 @@ use smol::Task;
 use self::pace::{Load, Pace};
 use super::arguments::Format;
 use super::doubts::{Cells, Doubts};
-use super::exit::{Exit, Failure, advises_to_read, exit_of, printed, say};
+use super::exit::{Exit, Failure, advises_to_read, printed, say};
 use super::input::Lines;
 use super::lines::{self, Pair};
 use super::output;
@@ -154,7 +154,7 @@ fn reason(error: &Error) -> String {
 
 /// Whether a single line may be the cause of an error, such as a key that the user may not write.
 fn may_concern_one_line(error: &Error) -> bool {
-    matches!(error, Error::Refused(Refusal::BadRequest(_)))
+    matches!(error.origin(), Error::Refused(Refusal::BadRequest(_)))
 }
 
 fn input_failure(next: u64, error: io::Error) -> Failure {
@@ -496,7 +496,8 @@ async fn explain_if_shared(client: &Client, key: &[u8], error: Error) -> Error {
         && let Ok(Some(roster)) = client.regions().roster().await
         && key.starts_with(&roster.prefix)
     {
-        return internal::bad_request(
+        return internal::reworded(
+            error,
             "--if-absent does not work for keys that regions share: stop the writers of these keys in all regions, \
              remove the lines of the keys that exist, and import without --if-absent",
         );

@@ -23,7 +23,7 @@ use super::missing_features::MissingFeatures;
 use super::source::{Source, is_error};
 use super::{Import, may_concern_one_line};
 use crate::cli::arguments::{Format, RedisSource};
-use crate::cli::exit::{Exit, Failure, exit_of, printed, say, say_for_now, say_progress};
+use crate::cli::exit::{Exit, Failure, printed, say, say_for_now, say_progress};
 use crate::cli::lines::{Attributes, Pair};
 use crate::cli::safety::count;
 use crate::cli::{output, without_proxy};
