@@ -64,10 +64,8 @@ impl Directory {
             durability: Durability::Fsync,
         };
         let log = LogSettings::default();
-        let node_settings = NodeSettings {
-            checkpoint_interval_bytes: CHECKPOINT_BYTES,
-            ..NodeSettings::new([node].into_iter().collect())
-        };
+        let mut node_settings = NodeSettings::new([node].into_iter().collect());
+        node_settings.checkpoint_interval_bytes = CHECKPOINT_BYTES;
         node::open(&self.disk, &self.path, &settings, Incarnation(1), log, &node_settings, None).unwrap()
     }
 

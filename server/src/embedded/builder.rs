@@ -119,7 +119,7 @@ impl Builder {
         let (mut settings, addresses) = plan.into_parts();
         let listeners =
             startup::listen(&mut settings, &addresses).map_err(|error| Error::of_server(&error))?;
-        let address = settings.server.node.advertise.clone();
+        let address = settings.node.advertise.clone();
         let http_address = listeners.http_address().ok().flatten();
         let background = Background::start(settings, listeners, Box::pin(future::pending()))
             .map_err(|error| Error::new(ErrorKind::Other, format!("cannot start a thread: {error}")))?;

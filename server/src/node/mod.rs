@@ -123,7 +123,7 @@ impl Node {
         node
     }
 
-    /// Says [which shard](crate::server::ExtendedSettings::shard) this node's cluster is to become.
+    /// Says [which shard](crate::server::ServerSettings::shard) this node's cluster is to become.
     pub fn of_shard(mut self, shard: ShardId) -> Self {
         self.base.shard = shard;
         self.waiting_if(shard != 1)

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use quorate_protocol::{NodeId, NodeSet};
 
-/// The settings of a node, apart from its identity. This type gets no more fields, so a literal that names all
-/// keeps compiling. Further settings are in [`ExtendedSettings`](crate::server::ExtendedSettings).
+/// The settings of a node, apart from its identity.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct NodeSettings {
     /// All replicas of the cluster, including this node.
     pub nodes: NodeSet,

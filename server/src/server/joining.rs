@@ -28,7 +28,7 @@ use smol::Timer;
 
 use super::callers::Callers;
 use super::probe::{Probe, ProbeError, within};
-use super::{ExtendedSettings, Listeners, ServerError, ServerSettings};
+use super::{Listeners, ServerError, ServerSettings};
 use crate::clock::Clock;
 use crate::directory::{self, DirectoryError, DirectorySettings, IDENTITY, Identity, JoinedCluster, SHARD};
 use crate::disk::Disk;
@@ -83,13 +83,12 @@ enum AskError {
 /// the data directory is new, this waits until a member of the cluster has answered. For a replica that does
 /// not join, the settings stay as they are.
 pub(super) async fn complete(
-    mut extended: ExtendedSettings,
+    mut settings: ServerSettings,
     listeners: &Listeners,
     reactor: &Rc<Reactor>,
     inquiries: &Inquiries,
-) -> Result<ExtendedSettings, ServerError> {
-    let settings = &extended.server;
-    let Some(address) = settings.join.clone() else { return Ok(extended) };
+) -> Result<ServerSettings, ServerError> {
+    let Some(address) = settings.join.clone() else { return Ok(settings) };
     let (disk, data) = (settings.disk.clone(), settings.data.clone());
     if !smol::unblock(move || has_identity(&*disk, &data)).await {
         (settings.started)();
@@ -101,19 +100,19 @@ pub(super) async fn complete(
         };
         let has_met_member = Cell::new(false);
         // These futures are large, and unboxed, every node would copy them on its stack.
-        let asked = Box::pin(ask_until_answered(&extended, &address, &has_met_member, inquiries));
-        let answer = future::or(asked, Box::pin(ask_callers(&extended, callers, &has_met_member))).await;
+        let asked = Box::pin(ask_until_answered(&settings, &address, &has_met_member, inquiries));
+        let answer = future::or(asked, Box::pin(ask_callers(&settings, callers, &has_met_member))).await;
         inquiries.set_join_problem(None);
-        create_data_directory(&extended, answer).await?;
+        create_data_directory(&settings, answer).await?;
     }
     let (disk, data) = (settings.disk.clone(), settings.data.clone());
     let load = move || check_not_alone(&*disk, &data).and_then(|()| load_stored_settings(&*disk, &data));
     let stored = smol::unblock(load).await.map_err(RecoveryError::from)?;
     if let Some(awaited) = stored.awaited_shard {
-        adopt_shard(&mut extended, awaited);
+        adopt_shard(&mut settings, awaited);
     }
-    adopt_stored_settings(&mut extended.server, stored);
-    Ok(extended)
+    adopt_stored_settings(&mut settings, stored);
+    Ok(settings)
 }
 
 /// Whether the data directory was created before. If the directory cannot be read, this is `false`, and the
@@ -123,10 +122,9 @@ fn has_identity(disk: &dyn Disk, data: &Path) -> bool {
 }
 
 /// Creates the data directory from a member's answer.
-async fn create_data_directory(extended: &ExtendedSettings, answer: Answer) -> Result<(), ServerError> {
+async fn create_data_directory(settings: &ServerSettings, answer: Answer) -> Result<(), ServerError> {
     let Answer { cluster, members, awaited_shard } = answer;
-    let settings = &extended.server;
-    if let Some((given, awaited)) = extended.given_shard().zip(awaited_shard)
+    if let Some((given, awaited)) = settings.shard.zip(awaited_shard)
         && given != awaited
     {
         let why = format!(
@@ -213,10 +211,10 @@ fn load_stored_settings(disk: &dyn Disk, data: &Path) -> Result<Stored, Director
 
 /// Makes the replica serve no key until its cluster is a shard. What the operator has set takes precedence, because
 /// the settings of the cluster can change until it is added.
-fn adopt_shard(settings: &mut ExtendedSettings, awaited: ShardId) {
-    let file = settings.server.data.join(SHARD);
+fn adopt_shard(settings: &mut ServerSettings, awaited: ShardId) {
+    let file = settings.data.join(SHARD);
     let file = file.display();
-    match settings.given_shard() {
+    match settings.shard {
         Some(given) if given != awaited => tracing::warn!(
             "--shard is {given} here, but was {awaited} in the cluster when this node joined it: if it was changed on \
              all nodes, delete {file}, and otherwise start this one without --shard"
@@ -226,14 +224,14 @@ fn adopt_shard(settings: &mut ExtendedSettings, awaited: ShardId) {
                 "this node takes --shard={awaited} from {file}: if its cluster is to be no shard after all, start it \
                  with --shard=1"
             );
-            settings.shard = awaited;
+            settings.shard = Some(awaited);
         }
-        _ if awaited == 1 && !settings.is_stand_in_given => {
+        _ if awaited == 1 && settings.is_stand_in.is_none() => {
             tracing::info!(
                 "this node takes --stand-in from {file}: if its cluster is to be no stand-in after all, start it with \
                  --stand-in=false"
             );
-            settings.is_stand_in = true;
+            settings.is_stand_in = Some(true);
         }
         _ => {}
     }
@@ -283,7 +281,7 @@ fn adopt_lease(settings: &mut ServerSettings, joined: Duration) {
 /// Asks for the settings at `address` until there is an answer. Logs each new reason for a failure at once,
 /// and the same reason again only rarely.
 async fn ask_until_answered(
-    settings: &ExtendedSettings,
+    settings: &ServerSettings,
     address: &str,
     has_met_member: &Cell<bool>,
     inquiries: &Inquiries,
@@ -292,7 +290,7 @@ async fn ask_until_answered(
     let mut warnings = WarningLimiter::default();
     let mut pause = RETRY_PAUSE_RANGE.0;
     loop {
-        let asked = ask_at(&settings.server, address, async |probe: Probe| {
+        let asked = ask_at(settings, address, async |probe: Probe| {
             has_met_member.set(has_met_member.get() || probe.welcome.cluster_id.is_some());
             ask_for_settings(settings, probe).await
         });
@@ -312,11 +310,11 @@ async fn ask_until_answered(
 
 /// Asks the members that call this replica for the settings, once the address in `--join` has had its time. A caller may
 /// be of another cluster, so it counts only if no member has ever answered at that address.
-async fn ask_callers(settings: &ExtendedSettings, callers: Callers, has_met_member: &Cell<bool>) -> Answer {
+async fn ask_callers(settings: &ServerSettings, callers: Callers, has_met_member: &Cell<bool>) -> Answer {
     Timer::after(CALLERS_FOLLOWED_AFTER).await;
     loop {
         let address = callers.next().await;
-        let asked = ask_at(&settings.server, &address, async |probe| ask_for_settings(settings, probe).await);
+        let asked = ask_at(settings, &address, async |probe| ask_for_settings(settings, probe).await);
         if let Ok(answer) = asked.await
             && !has_met_member.get()
             && answer.members.configuration.member(callers.node).is_some()
@@ -354,7 +352,7 @@ async fn ask_at<T>(
     Err(failures.join("; "))
 }
 
-async fn ask_for_settings(settings: &ExtendedSettings, mut probe: Probe) -> Result<Answer, AskError> {
+async fn ask_for_settings(settings: &ServerSettings, mut probe: Probe) -> Result<Answer, AskError> {
     let members = probe.ask(Operation::Members, members_of).await??;
     let awaited_shard = ask_for_awaited_shard(settings, &mut probe).await?;
     Ok(Answer { cluster: probe.welcome.cluster, members, awaited_shard })
@@ -362,7 +360,7 @@ async fn ask_for_settings(settings: &ExtendedSettings, mut probe: Probe) -> Resu
 
 /// Asks a member which shard its cluster waits to become. Only a cluster that waits needs its leader for that.
 async fn ask_for_awaited_shard(
-    settings: &ExtendedSettings,
+    settings: &ServerSettings,
     probe: &mut Probe,
 ) -> Result<Option<ShardId>, AskError> {
     let waits = match probe.ask_health().await {
@@ -377,9 +375,9 @@ async fn ask_for_awaited_shard(
     let report = match probe.ask_shard(shard::Request::Report).await {
         Err(ProbeError::Refused(Refusal::NotLeader { leader: Some(leader) })) if waits => {
             let ask = async |mut probe: Probe| Ok(probe.ask_shard(shard::Request::Report).await?);
-            match Box::pin(ask_at(&settings.server, &leader.address, ask)).await {
+            match Box::pin(ask_at(settings, &leader.address, ask)).await {
                 Ok(report) => report,
-                Err(why) => return settings.given_shard().map(Some).ok_or(AskError::NoShard(why)),
+                Err(why) => return settings.shard.map(Some).ok_or(AskError::NoShard(why)),
             }
         }
         // A member reports a wait only while it knows a leader, as this one has done before and after the question.

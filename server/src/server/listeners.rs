@@ -1,7 +1,6 @@
 //! The sockets at which a replica listens.
 
 use std::io;
-use std::iter;
 use std::net::{self, SocketAddr};
 
 use async_net::TcpListener;
@@ -19,18 +18,14 @@ const BACKLOG: u32 = 1024;
 /// until one is free at every address.
 const PORT_ATTEMPTS_MAX: usize = 16;
 
-/// A socket in the form that the public fields of [`Listeners`] have. It becomes a [`TcpListener`] for use.
+/// A socket that can still be duplicated. It becomes a [`TcpListener`] for use.
 type Listener = Async<net::TcpListener>;
 
 /// The sockets at which a replica listens: one for each address of the given names.
 pub struct Listeners {
-    /// The first socket for clients. It has a loopback address only if all sockets for clients have one,
-    /// because other machines cannot reach such an address.
-    pub clients: Async<net::TcpListener>,
-    /// The first socket for the other replicas; `None` if this replica does not listen for any.
-    pub peers: Option<Async<net::TcpListener>>,
-    more_for_clients: Vec<Listener>,
-    more_for_peers: Vec<Listener>,
+    /// Never empty. Loopback addresses come last, because other machines cannot reach them.
+    for_clients: Vec<Listener>,
+    for_peers: Vec<Listener>,
     for_http: Vec<Listener>,
     /// Why a cluster of one does not listen for other replicas, although it was asked to.
     peers_error: Option<ServerError>,
@@ -44,8 +39,13 @@ impl Listeners {
     /// # Errors
     ///
     /// [`ServerError::Listen`] if an address is taken, or if none of them belongs to this machine.
-    pub fn bind(clients: &str, peers: Option<&str>) -> Result<Self, ServerError> {
-        Self::bind_resolved(clients, peers, &Resolver::default())
+    pub(super) fn bind(clients: &str, peers: Option<&str>, resolver: &Resolver) -> Result<Self, ServerError> {
+        let for_clients = listen(clients, resolver)?;
+        let for_peers = peers.map(|peers| listen(peers, resolver)).transpose()?.unwrap_or_default();
+        if let Some(hint) = backlog_hint(machine::connections_waiting_max()) {
+            tracing::info!("{hint}");
+        }
+        Ok(Self { for_clients, for_peers, for_http: Vec::new(), peers_error: None })
     }
 
     /// Like [`bind`](Self::bind), for a replica whose settings name no other replica. A cluster of one must
@@ -56,13 +56,9 @@ impl Listeners {
         peers: Option<&str>,
         resolver: &Resolver,
     ) -> Result<Self, ServerError> {
-        let mut listeners = Self::bind_resolved(clients, None, resolver)?;
+        let mut listeners = Self::bind(clients, None, resolver)?;
         match peers.map(|peers| listen(peers, resolver)).transpose() {
-            Ok(sockets) => {
-                let mut sockets = sockets.into_iter().flatten();
-                listeners.peers = sockets.next();
-                listeners.more_for_peers = sockets.collect();
-            }
+            Ok(sockets) => listeners.for_peers = sockets.unwrap_or_default(),
             Err(error) => listeners.peers_error = Some(error),
         }
         Ok(listeners)
@@ -81,49 +77,24 @@ impl Listeners {
         Ok(())
     }
 
-    /// Like [`bind`](Self::bind), but `resolver` looks up the names.
-    pub(crate) fn bind_resolved(
-        clients: &str,
-        peers: Option<&str>,
-        resolver: &Resolver,
-    ) -> Result<Self, ServerError> {
-        let mut for_clients = listen(clients, resolver)?;
-        let mut for_peers = peers.map(|peers| listen(peers, resolver)).transpose()?.unwrap_or_default();
-        if let Some(hint) = backlog_hint(machine::connections_waiting_max()) {
-            tracing::info!("{hint}");
-        }
-        Ok(Self {
-            clients: for_clients.remove(0),
-            peers: (!for_peers.is_empty()).then(|| for_peers.remove(0)),
-            more_for_clients: for_clients,
-            more_for_peers: for_peers,
-            for_http: Vec::new(),
-            peers_error: None,
-        })
-    }
-
     /// Also listens at `address`, a `HOST:PORT`, for HTTP requests: `docs/monitoring.md` lists them.
-    ///
-    /// # Errors
-    ///
-    /// As for [`bind`](Self::bind).
-    pub fn with_http(mut self, address: &str) -> Result<Self, ServerError> {
+    pub(crate) fn with_http(mut self, address: &str) -> Result<Self, ServerError> {
         self.for_http = listen(address, &Resolver::default())?;
         Ok(self)
     }
 
     /// The first address for clients.
-    pub fn client_address(&self) -> io::Result<SocketAddr> {
-        self.clients.get_ref().local_addr()
+    pub(crate) fn client_address(&self) -> io::Result<SocketAddr> {
+        self.for_clients[0].get_ref().local_addr()
     }
 
-    /// The first address for replicas; none if this replica does not listen for any.
-    pub fn peer_address(&self) -> io::Result<Option<SocketAddr>> {
-        self.peers.as_ref().map(|listener| listener.get_ref().local_addr()).transpose()
+    /// Whether this replica listens for other replicas.
+    pub(super) fn has_peers(&self) -> bool {
+        !self.for_peers.is_empty()
     }
 
     /// The first address for HTTP requests; none if this replica does not listen for any.
-    pub fn http_address(&self) -> io::Result<Option<SocketAddr>> {
+    pub(crate) fn http_address(&self) -> io::Result<Option<SocketAddr>> {
         self.for_http.first().map(|listener| listener.get_ref().local_addr()).transpose()
     }
 
@@ -134,13 +105,12 @@ impl Listeners {
 
     /// All addresses for replicas.
     pub(crate) fn peer_addresses(&self) -> io::Result<Vec<SocketAddr>> {
-        local_addresses(self.peers.iter().chain(&self.more_for_peers))
+        local_addresses(&self.for_peers)
     }
 
     /// All addresses for clients and replicas.
     pub(crate) fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
-        let clients = iter::once(&self.clients).chain(&self.more_for_clients);
-        local_addresses(clients.chain(&self.peers).chain(&self.more_for_peers))
+        local_addresses(self.for_clients.iter().chain(&self.for_peers))
     }
 
     /// Duplicates the sockets for clients and replicas. Their ports stay open as long as either copy does.
@@ -150,10 +120,8 @@ impl Listeners {
         };
         let all = |listeners: &[Listener]| listeners.iter().map(one).collect::<Result<Vec<_>, _>>();
         Ok(Self {
-            clients: one(&self.clients)?,
-            peers: self.peers.as_ref().map(one).transpose()?,
-            more_for_clients: all(&self.more_for_clients)?,
-            more_for_peers: all(&self.more_for_peers)?,
+            for_clients: all(&self.for_clients)?,
+            for_peers: all(&self.for_peers)?,
             for_http: Vec::new(),
             peers_error: None,
         })
@@ -161,9 +129,8 @@ impl Listeners {
 
     /// All sockets for clients, and all sockets for replicas.
     pub(crate) fn into_sockets(self) -> (Vec<TcpListener>, Vec<TcpListener>) {
-        let clients = iter::once(self.clients).chain(self.more_for_clients);
-        let peers = self.peers.into_iter().chain(self.more_for_peers);
-        (clients.map(Into::into).collect(), peers.map(Into::into).collect())
+        let sockets = |listeners: Vec<Listener>| listeners.into_iter().map(Into::into).collect();
+        (sockets(self.for_clients), sockets(self.for_peers))
     }
 }
 
@@ -293,8 +260,8 @@ mod tests {
     #[test]
     fn a_name_is_listened_on_at_all_its_addresses_with_one_port() {
         let hosts = hosts(&["127.0.0.1", "127.0.1.1", "127.0.0.1"]);
-        let listeners = Listeners::bind_resolved("node:0", Some("node:0"), &hosts).unwrap();
-        assert_ne!(listeners.client_address().unwrap(), listeners.peer_address().unwrap().unwrap());
+        let listeners = Listeners::bind("node:0", Some("node:0"), &hosts).unwrap();
+        assert_ne!(listeners.client_address().unwrap(), listeners.peer_addresses().unwrap()[0]);
         let (clients, peers) = listeners.into_sockets();
         for sockets in [&clients, &peers] {
             let addresses: Vec<_> = sockets.iter().map(|socket| socket.local_addr().unwrap()).collect();
@@ -307,9 +274,9 @@ mod tests {
     #[test]
     fn an_address_that_this_machine_lacks_matters_only_if_there_is_no_other() {
         // No machine has an address that begins with 240, because this range is reserved.
-        let some = Listeners::bind_resolved("node:0", None, &hosts(&["240.0.0.1", "127.0.0.1"])).unwrap();
+        let some = Listeners::bind("node:0", None, &hosts(&["240.0.0.1", "127.0.0.1"])).unwrap();
         assert_eq!(some.client_address().unwrap().ip().to_string(), "127.0.0.1");
-        let none = Listeners::bind_resolved("node:0", None, &hosts(&["240.0.0.1", "240.0.0.2"]));
+        let none = Listeners::bind("node:0", None, &hosts(&["240.0.0.1", "240.0.0.2"]));
         let told = none.err().unwrap().to_string();
         assert!(told.starts_with("cannot listen on 240.0.0.1:0: "), "{told}");
         assert!(told.ends_with("; use an address of this machine"), "{told}");
@@ -320,12 +287,12 @@ mod tests {
         let other = net::TcpListener::bind("127.0.0.1:0").unwrap();
         let taken = other.local_addr().unwrap().to_string();
         let bind = || Listeners::bind_alone("127.0.0.1:0", Some(&taken), &Resolver::default()).unwrap();
-        assert_eq!(bind().peer_address().unwrap(), None);
+        assert!(!bind().has_peers());
         assert!(bind().need_peers(false).is_ok());
         assert!(bind().need_peers(true).is_err(), "the cluster has grown");
         let may_grow =
             Listeners::bind_alone("127.0.0.1:0", Some("127.0.0.1:0"), &Resolver::default()).unwrap();
-        assert!(may_grow.peer_address().unwrap().is_some());
+        assert!(may_grow.has_peers());
     }
 
     #[test]
@@ -354,7 +321,7 @@ mod tests {
         let other = net::TcpListener::bind("127.0.1.1:0").unwrap();
         let taken = other.local_addr().unwrap();
         let name = format!("node:{}", taken.port());
-        let error = Listeners::bind_resolved(&name, None, &hosts(&["127.0.0.1", "127.0.1.1"])).err().unwrap();
+        let error = Listeners::bind(&name, None, &hosts(&["127.0.0.1", "127.0.1.1"])).err().unwrap();
         assert!(error.to_string().starts_with(&format!("cannot listen on {taken}: ")), "{error}");
     }
 }

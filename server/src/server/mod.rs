@@ -1,7 +1,6 @@
 //! A whole replica: starts a node from its settings, runs it, and stops it.
 //!
 //! - `callers`: finds a member for a new replica whose `--join` address no longer works.
-//! - `extended_settings`: the home of new settings.
 //! - `joining`: a new replica takes its settings from the cluster that it joins.
 //! - `members`: who the members are when a replica starts.
 //! - `listeners`: the sockets for clients and for the other replicas.
@@ -10,7 +9,6 @@
 //! - `shards`: makes clusters on this machine the shards of one.
 
 mod callers;
-mod extended_settings;
 mod joining;
 mod listeners;
 pub(crate) mod members;
@@ -29,6 +27,7 @@ use std::time::Duration;
 
 use async_net::{TcpListener, TcpStream};
 use futures_lite::future::{self, BoxedLocal};
+use quorate_protocol::shard::ShardId;
 use quorate_protocol::{Durability, Index, NodeId, NodeSet};
 use smol::{LocalExecutor, Task};
 use thiserror::Error;
@@ -43,6 +42,7 @@ use crate::event_loop::{
 use crate::http::{HttpThread, Inquiries};
 use crate::log::{LogSettings, LogThread, LogThreadSettings, SEGMENT_BYTES};
 use crate::machine;
+use crate::net::UNFINISHED_BYTES_MAX;
 use crate::net::address::joined;
 use crate::net::reactor::Reactor;
 use crate::net::stream::{Stream, StreamError};
@@ -52,7 +52,6 @@ use crate::thread_group::{self, ThreadGroup};
 
 pub use crate::net::address::Resolver;
 pub use crate::net::tls::TlsSettings;
-pub use extended_settings::ExtendedSettings;
 pub use listeners::Listeners;
 pub(crate) use listeners::check_is_local;
 pub use quorate_tls::TlsError;
@@ -85,9 +84,9 @@ const ORIGIN_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const DIRECTORY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const DIRECTORY_MISSES_MAX: u32 = 2;
 
-/// The settings of a replica. This type gets no more fields, so a literal that names all keeps compiling.
-/// Further settings are in [`ExtendedSettings`].
+/// The settings of a replica. Create them with [`new`](Self::new), and then change the fields.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct ServerSettings {
     /// The identity that the data directory must have, or gets if it is new.
     pub identity: DirectorySettings,
@@ -112,6 +111,16 @@ pub struct ServerSettings {
     pub resolver: Resolver,
     /// The certificates for connections with TLS. `None`: nothing is encrypted.
     pub tls: Option<TlsSettings>,
+    /// Whether every program that reaches the replica may use it. Otherwise it listens beyond loopback only
+    /// if it demands TLS, and without users it serves only loopback and clients with a certificate.
+    pub trusts_network: bool,
+    /// The number of the shard that this replica's cluster is, or is to become. With any other than 1, the
+    /// replica serves no key until its cluster was added as that shard. `None`: 1, or the number that the
+    /// replica has learnt when it [joined](Self::join).
+    pub shard: Option<ShardId>,
+    /// Whether the replica serves no key until its cluster was added, even as shard 1, because its empty
+    /// cluster is to replace a lost shard. `None`: only if the replica has learnt so when it joined.
+    pub is_stand_in: Option<bool>,
     /// Settings of replication.
     pub node: NodeSettings,
     /// Bytes of one log segment, at most 1 GiB: a larger value is lowered to
@@ -123,6 +132,9 @@ pub struct ServerSettings {
     pub checkpoint_bytes_per_second: u64,
     /// Limit of simultaneous client connections. Connections of replicas do not count.
     pub connections_max: usize,
+    /// Limit of the memory for all requests that have arrived only in part. Above it, the connections that
+    /// have been silent longest are closed. One request always has room.
+    pub unfinished_bytes_max: usize,
     /// How long the replica polls for events before it sleeps. Zero: it does not poll, which is the default
     /// where a control group allows less than two processors.
     pub busy_poll: Duration,
@@ -145,10 +157,14 @@ impl ServerSettings {
             listen_peers: None,
             resolver: Resolver::default(),
             tls: None,
+            trusts_network: false,
+            shard: None,
+            is_stand_in: None,
             node: NodeSettings::new(nodes),
             segment_bytes: SEGMENT_BYTES,
             checkpoint_bytes_per_second: checkpoint::DEFAULT_BYTES_PER_SECOND,
             connections_max: 4096,
+            unfinished_bytes_max: UNFINISHED_BYTES_MAX,
             // If a control group limits the processor, polling would take the time that the other threads
             // need.
             busy_poll: if machine::is_processor_limited() { Duration::ZERO } else { BUSY_POLL },
@@ -166,17 +182,27 @@ impl ServerSettings {
     ///
     /// # Errors
     ///
-    /// As for [`Listeners::bind`].
+    /// [`ServerError::Listen`] if an address is taken, or does not belong to this machine.
     pub fn listen(&self, clients: &str, own: Option<&str>) -> Result<Listeners, ServerError> {
         let peers = self.listen_peers.as_deref().or(own);
         match self.is_alone() {
             true => Listeners::bind_alone(clients, peers, &self.resolver),
-            false => Listeners::bind_resolved(clients, peers, &self.resolver),
+            false => Listeners::bind(clients, peers, &self.resolver),
         }
     }
 
     pub(crate) fn is_alone(&self) -> bool {
         self.node.nodes.len() == 1 && self.join.is_none()
+    }
+
+    pub(super) fn protection(&self) -> Protection {
+        Protection::of(self.tls.as_ref(), self.trusts_network)
+    }
+
+    /// Fails if the replica would be open to other machines at these sockets.
+    pub(crate) fn check_network(&self, listeners: &Listeners) -> Result<(), ServerError> {
+        let unknown = |error| ServerError::Listen { address: "the node's ports".into(), error };
+        self.protection().check(&listeners.addresses().map_err(unknown)?)
     }
 
     /// Advertises the address at which the replica listens for clients, unless the settings have another one.
@@ -190,7 +216,7 @@ impl ServerSettings {
             if !self.is_alone() {
                 return Err(ServerError::Advertise(clients));
             }
-            if listeners.peers.is_some() {
+            if listeners.has_peers() {
                 tracing::warn!(
                     "{clients} stands for all addresses of this machine, so other nodes could not tell \
                      clients where to find this one. Before you add a node, restart this one with \
@@ -205,6 +231,7 @@ impl ServerSettings {
 
 /// Why a replica could not start, or had to stop.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum ServerError {
     /// The address is taken or does not belong to this machine, or its host name cannot be resolved.
     #[error("cannot listen on {address}: {error}{advice}", advice = listeners::advice(.error))]
@@ -259,16 +286,12 @@ pub enum ServerError {
 ///
 /// A panic in any thread of the replica ends the replica, and continues in this thread.
 pub fn run(
-    settings: impl Into<ExtendedSettings>,
+    mut settings: ServerSettings,
     listeners: Listeners,
     shutdown: impl Future<Output = ()> + 'static,
 ) -> Result<(), ServerError> {
-    let mut settings = settings.into();
     settings.check_network(&listeners)?;
-    // Clients that are given the leader's address need no advertised one.
-    if let Err(error) = settings.server.complete_advertise(&listeners) {
-        tracing::warn!("{error}");
-    }
+    settings.complete_advertise(&listeners)?;
     run_until_killed(settings, listeners, Box::pin(shutdown), Box::pin(future::pending()), Inquiries::new())
 }
 
@@ -276,7 +299,7 @@ pub fn run(
 /// no leadership, answers no request and closes its connections. Its other threads still complete their
 /// current work, unless the caller has made their disk fail.
 pub(crate) fn run_until_killed(
-    settings: ExtendedSettings,
+    settings: ServerSettings,
     mut listeners: Listeners,
     shutdown: BoxedLocal<()>,
     killed: BoxedLocal<()>,
@@ -284,13 +307,13 @@ pub(crate) fn run_until_killed(
 ) -> Result<(), ServerError> {
     ThreadGroup::run_in_new(|group| {
         // The HTTP thread ends with this function.
-        let _http = start_http(&mut listeners, &inquiries, settings.server.tls.clone())?;
+        let _http = start_http(&mut listeners, &inquiries, settings.tls.clone())?;
         let stop = StopRequest::new(shutdown);
         let group = group.clone();
         let killed = Box::pin(future::or(killed, async move { group.panicked().await }));
         let mut next = Some(Start { settings, listeners, killed, higher_origin: None });
         while let Some(start) = next {
-            let reactor = Reactor::new(start.settings.server.busy_poll).map_err(ServerError::Reactor)?;
+            let reactor = Reactor::new(start.settings.busy_poll).map_err(ServerError::Reactor)?;
             // All connections end with their executor, and only then is the directory unlocked.
             let executor = Rc::new(LocalExecutor::new());
             // `serve` runs as a task of its own. The executor polls its main future each time any task wakes, which
@@ -306,7 +329,7 @@ pub(crate) fn run_until_killed(
 
 /// What a replica starts with. A restored replica starts a second time if it has to raise its origin.
 struct Start {
-    settings: ExtendedSettings,
+    settings: ServerSettings,
     listeners: Listeners,
     killed: BoxedLocal<()>,
     /// The index to which the origin rises first.
@@ -356,18 +379,17 @@ async fn serve(
     stop_request: Rc<StopRequest>,
     inquiries: Inquiries,
 ) -> Result<Option<Start>, ServerError> {
-    let Start { settings: mut extended, mut listeners, mut killed, higher_origin } = start;
-    let protection = extended.protection();
+    let Start { settings: mut given, mut listeners, mut killed, higher_origin } = start;
     let spawn = |task: BoxedLocal<()>| spawner.spawn(task);
     let starting = spawn(Box::pin(inquiries.clone().answer_starting(reactor.clone())));
     // While a replica waits to join a cluster, it must notice new certificates, too.
     let keep_current = |tls| spawn(Box::pin(tls::keep_current(tls, reactor.clone())));
-    let keeping_current = extended.server.tls.clone().map(keep_current);
-    let joining = joining::complete(extended.clone(), &listeners, &reactor, &inquiries);
+    let keeping_current = given.tls.clone().map(keep_current);
+    let joining = joining::complete(given.clone(), &listeners, &reactor, &inquiries);
     let Some(settings) = unless_interrupted(killed.as_mut(), stop_request.wait(), joining).await else {
         return Ok(None);
     };
-    let ExtendedSettings { server: mut settings, unfinished_bytes_max, shard, is_stand_in, .. } = settings?;
+    let mut settings = settings?;
     // If the replica is told to stop during its recovery, it soon gives the recovery up. The next start
     // repeats it.
     let stopped = async {
@@ -389,16 +411,7 @@ async fn serve(
     let spare_listeners = may_start_again.then(|| listeners.duplicate()).transpose()?;
     let lock = opened.lock.location();
     let pulse = inquiries.pulse.clone();
-    let event_loop = start_event_loop(
-        &settings,
-        (shard, is_stand_in),
-        protection,
-        opened,
-        reactor.clone(),
-        stop_request.clone(),
-        pulse,
-    )?;
-    event_loop.guard.unfinished_bytes_max.set(unfinished_bytes_max);
+    let event_loop = start_event_loop(&settings, opened, reactor.clone(), stop_request.clone(), pulse)?;
     starting.cancel().await;
     if event_loop.exposes_users() {
         return shut_down(&event_loop, Vec::new(), EndReason::UsersWithoutTls).await.map(|()| None);
@@ -418,10 +431,10 @@ async fn serve(
         EndReason::Killed
     };
     let reason = future::or(killing, ending).await;
-    extended.server.started = || {};
+    given.started = || {};
     let next = spare_listeners.and_then(|listeners| match reason {
         EndReason::HigherOrigin(index) => {
-            Some(Start { settings: extended, listeners, killed, higher_origin: Some(index) })
+            Some(Start { settings: given, listeners, killed, higher_origin: Some(index) })
         }
         _ => None,
     });
@@ -643,8 +656,6 @@ async fn recover(
 /// Starts the log thread and the event loop of a recovered node.
 fn start_event_loop(
     settings: &ServerSettings,
-    (shard, is_stand_in): (quorate_protocol::shard::ShardId, bool),
-    protection: Protection,
     opened: Opened,
     reactor: Rc<Reactor>,
     stop: Rc<StopRequest>,
@@ -675,11 +686,14 @@ fn start_event_loop(
     };
     let in_flight_max = settings.node.in_flight_max;
     let node = Node::new(settings.node.clone(), opened.state, counters)
-        .of_shard(shard)
-        .waiting_if(is_stand_in)
-        .protected_by(protection);
+        .of_shard(settings.shard.unwrap_or(1))
+        .waiting_if(settings.is_stand_in == Some(true))
+        .protected_by(settings.protection());
     let tls = settings.tls.clone();
-    Ok(EventLoop::new(node, writer, inbox, reactor, settings.connections_max, in_flight_max, tls))
+    let event_loop =
+        EventLoop::new(node, writer, inbox, reactor, settings.connections_max, in_flight_max, tls);
+    event_loop.guard.unfinished_bytes_max.set(settings.unfinished_bytes_max);
+    Ok(event_loop)
 }
 
 /// The kind of peer that a listener accepts.

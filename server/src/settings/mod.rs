@@ -304,12 +304,6 @@ impl<T: fmt::Display> fmt::Display for Number<T> {
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(crate) server: ServerSettings,
-    /// See [`server::ExtendedSettings`].
-    pub(crate) unfinished_bytes_max: usize,
-    pub(crate) shard: ShardId,
-    pub(crate) is_shard_given: bool,
-    pub(crate) is_stand_in: Option<bool>,
-    pub(crate) trusts_network: bool,
     /// The address at which to listen for clients.
     pub(crate) listen: String,
     /// The address at which the other replicas reach this one, if it was given. A cluster of one needs this
@@ -384,18 +378,17 @@ impl Settings {
         server.node.advertise = self.replica.advertise.unwrap_or_default();
         let unfinished =
             self.machine.unfinished_mib.map(|mib| positive("unfinished-mib", mib)).transpose()?;
-        let unfinished_bytes_max = unfinished.map_or(memory.fit(UNFINISHED_BYTES_MAX), Number::as_buffer);
-        let shard = self.cluster.shard.map_or(1, |Number(shard)| shard);
-        if !(1..=SHARD_MAX).contains(&shard) {
+        server.unfinished_bytes_max = unfinished.map_or(memory.fit(UNFINISHED_BYTES_MAX), Number::as_buffer);
+        server.shard = self.cluster.shard.map(|Number(shard)| shard);
+        if let Some(shard) = server.shard
+            && !(1..=SHARD_MAX).contains(&shard)
+        {
             return wrong(format!("--shard is {shard}: use a number from 1 to {SHARD_MAX}"));
         }
+        server.is_stand_in = self.cluster.stand_in;
+        server.trusts_network = self.tls.trust_network;
         Ok(Plan {
             server,
-            unfinished_bytes_max,
-            shard,
-            is_shard_given: self.cluster.shard.is_some(),
-            is_stand_in: self.cluster.stand_in,
-            trusts_network: self.tls.trust_network,
             listen: self.replica.listen,
             peer_address,
             http,

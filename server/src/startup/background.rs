@@ -11,7 +11,7 @@ use smol::channel::{self, Receiver, RecvError, Sender};
 
 use crate::disk::{Cut, CutDisk};
 use crate::http::{Inquirer, Inquiries};
-use crate::server::{self, ExtendedSettings, Listeners, ServerError};
+use crate::server::{self, Listeners, ServerError, ServerSettings};
 use crate::thread_group;
 
 /// Why a node has ended by itself.
@@ -38,13 +38,13 @@ pub(crate) struct Background {
 impl Background {
     /// Starts the node's thread. When `killed` is ready, the node ends as if its process was killed.
     pub(crate) fn start(
-        mut settings: ExtendedSettings,
+        mut settings: ServerSettings,
         listeners: Listeners,
         killed: Boxed<()>,
     ) -> io::Result<Self> {
-        let name = format!("quorate-node-{}", settings.server.identity.node);
+        let name = format!("quorate-node-{}", settings.identity.node);
         let cut = Cut::default();
-        settings.server.disk = Arc::new(CutDisk::new(settings.server.disk, cut.clone()));
+        settings.disk = Arc::new(CutDisk::new(settings.disk, cut.clone()));
         let (stop, stopped) = channel::bounded(1);
         let (running, ended) = channel::bounded(1);
         let inquiries = Inquiries::new();

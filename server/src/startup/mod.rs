@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 
 use crate::directory::{self, DirectoryError, Identity};
 use crate::node::Protection;
-use crate::server::{ExtendedSettings, Listeners, ServerError, ServerSettings, check_is_local};
+use crate::server::{Listeners, ServerError, ServerSettings, check_is_local};
 use crate::settings::{Plan, WrongSetting};
 
 pub(crate) use background::{Background, Failure};
@@ -58,7 +58,7 @@ impl Plan {
         let mut errors = Vec::new();
         match self.tls.load(&self.server) {
             Ok(tls) => {
-                let protection = Protection::of(tls.as_ref(), self.trusts_network);
+                let protection = Protection::of(tls.as_ref(), self.server.trusts_network);
                 errors.extend(
                     self.network_error(protection).or_else(|| self.users_error(protection, has_users)),
                 );
@@ -96,37 +96,21 @@ impl Plan {
         Some(ServerError::Advertise(address).to_string())
     }
 
-    pub(crate) fn into_parts(self) -> (ExtendedSettings, Addresses) {
-        let Self { server, unfinished_bytes_max, shard, is_shard_given, is_stand_in, trusts_network, .. } =
-            self;
-        let addresses = Addresses { clients: self.listen, peers: self.peer_address, http: self.http };
-        let settings = ExtendedSettings {
-            server,
-            unfinished_bytes_max,
-            shard,
-            is_stand_in: is_stand_in.unwrap_or(false),
-            trusts_network,
-            is_shard_given,
-            is_stand_in_given: is_stand_in.is_some(),
-        };
-        (settings, addresses)
+    pub(crate) fn into_parts(self) -> (ServerSettings, Addresses) {
+        (self.server, Addresses { clients: self.listen, peers: self.peer_address, http: self.http })
     }
 }
 
 /// Opens the node's ports, completes its advertised address, and logs its settings.
-pub(crate) fn listen(
-    settings: &mut ExtendedSettings,
-    addresses: &Addresses,
-) -> Result<Listeners, ServerError> {
-    let server = &mut settings.server;
-    let mut listeners = server.listen(&addresses.clients, addresses.peers.as_deref())?;
+pub(crate) fn listen(settings: &mut ServerSettings, addresses: &Addresses) -> Result<Listeners, ServerError> {
+    let mut listeners = settings.listen(&addresses.clients, addresses.peers.as_deref())?;
     if let Some(address) = &addresses.http {
         listeners = listeners.with_http(address)?;
     }
-    server.complete_advertise(&listeners)?;
+    settings.complete_advertise(&listeners)?;
     let unknown = |error| ServerError::Listen { address: addresses.clients.clone(), error };
     let clients = listeners.client_address().map_err(unknown)?;
     settings.check_network(&listeners)?;
-    summary::log_settings(&settings.server, clients);
+    summary::log_settings(settings, clients);
     Ok(listeners)
 }

@@ -98,6 +98,7 @@ const SEGMENT_BYTES: u64 = 1 << 20;
 
 /// Why a call on a test cluster has failed.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum TestError {
     /// The number of replicas and the quorum do not fit together.
     #[error(transparent)]
@@ -185,7 +186,7 @@ pub struct TestClusterBuilder {
     name: String,
     durability: Durability,
     node: NodeSettings,
-    shard: ShardId,
+    shard: Option<ShardId>,
     tls: Option<PathBuf>,
     /// Where the cluster creates its temporary directory.
     parent: PathBuf,
@@ -264,8 +265,7 @@ impl TestClusterBuilder {
         let directory =
             TempDir::with_prefix_in("quorate-test-", &self.parent).map_err(TestError::Directory)?;
         let nodes = self.nodes(quorums, directory.path(), change)?;
-        let mut cluster =
-            TestCluster { nodes, shard: self.shard, tls: self.tls, patience: self.patience, directory };
+        let mut cluster = TestCluster { nodes, tls: self.tls, patience: self.patience, directory };
         cluster.nodes.values_mut().try_for_each(TestNode::start)?;
         cluster.wait_until_ready()?;
         Ok(cluster)
@@ -293,7 +293,7 @@ impl TestClusterBuilder {
                 settings.peers.remove(&node);
                 settings.tls = load_tls(self.tls.as_deref(), node)?;
                 change(&mut settings);
-                Ok((node, TestNode::new(settings, self.shard, free_port()?, port)))
+                Ok((node, TestNode::new(settings, free_port()?, port)))
             })
             .collect()
     }
@@ -308,6 +308,8 @@ impl TestClusterBuilder {
         };
         let mut settings = ServerSettings::new(identity, nodes, directory.join(format!("node-{node}")));
         settings.node = NodeSettings { nodes, ..self.node.clone() };
+        settings.shard = self.shard;
+        settings.trusts_network = true;
         settings.segment_bytes = SEGMENT_BYTES;
         settings.busy_poll = Duration::ZERO; // Tests share their cores, so no node may poll.
         settings
@@ -320,7 +322,6 @@ impl TestClusterBuilder {
 #[must_use = "dropping the cluster ends its nodes"]
 pub struct TestCluster {
     nodes: BTreeMap<NodeId, TestNode>,
-    shard: ShardId,
     /// The directory with the certificates of all nodes.
     tls: Option<PathBuf>,
     patience: Duration,
@@ -346,7 +347,7 @@ impl TestCluster {
             name: "test".into(),
             durability: Durability::Fsync,
             node: NodeSettings::new(NodeSet::default()),
-            shard: 1,
+            shard: None,
             tls: None,
             parent: tempfile::env::temp_dir(),
             patience: DEFAULT_PATIENCE,
@@ -429,7 +430,7 @@ impl TestCluster {
         let any = self.going().next().or_else(|| self.nodes.values().next()).expect("a cluster has a node");
         let tls = load_tls(self.tls.as_deref(), node)?;
         let settings = any.settings_of_new(node, tls, self.directory());
-        let mut joining = TestNode::new(settings, self.shard, free_port()?, free_port()?);
+        let mut joining = TestNode::new(settings, free_port()?, free_port()?);
         joining.start()?;
         self.nodes.insert(node, joining);
         Ok(())

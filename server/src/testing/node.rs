@@ -7,12 +7,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_protocol::NodeId;
-use quorate_protocol::shard::ShardId;
 use smol::channel::{self, Receiver, Sender};
 
 use super::{POLL_PAUSE, TestError};
 use crate::net::port::Port;
-use crate::server::{ExtendedSettings, ServerError, ServerSettings, TlsError, TlsSettings};
+use crate::server::{ServerError, ServerSettings, TlsError, TlsSettings};
 use crate::startup::{self, Addresses, Background};
 
 /// The interval at which a node checks whether its certificates were replaced. It is short, so that no test
@@ -34,7 +33,6 @@ enum Order {
 /// A node of a cluster.
 pub(super) struct TestNode {
     settings: ServerSettings,
-    shard: ShardId,
     pub(super) clients: Port,
     /// The port for the other replicas.
     pub(super) peers: Port,
@@ -51,9 +49,9 @@ struct Running {
 
 impl TestNode {
     /// Creates a node that does not run yet.
-    pub(super) fn new(mut settings: ServerSettings, shard: ShardId, clients: Port, peers: Port) -> Self {
+    pub(super) fn new(mut settings: ServerSettings, clients: Port, peers: Port) -> Self {
         settings.node.advertise = clients.address.to_string();
-        Self { settings, shard, clients, peers, running: None }
+        Self { settings, clients, peers, running: None }
     }
 
     /// The settings of a new node that joins the cluster of this one. `directory` holds the data directories
@@ -97,8 +95,7 @@ impl TestNode {
     /// Starts the node on its reserved ports.
     pub(super) fn start(&mut self) -> Result<(), TestError> {
         let [clients, peers] = [&self.clients, &self.peers].map(|port| port.address.to_string());
-        let mut settings =
-            ExtendedSettings { shard: self.shard, trusts_network: true, ..self.settings.clone().into() };
+        let mut settings = self.settings.clone();
         let addresses = Addresses { clients, peers: Some(peers), http: None };
         let listeners = startup::listen(&mut settings, &addresses)?;
         let (orders, received) = channel::unbounded();

@@ -9,7 +9,7 @@ impl TestClusterBuilder {
     /// Starts the nodes as `quorate-server --shard` does. Unless the number is 1, they serve no key until a client
     /// adds them to another cluster as that shard.
     pub fn shard(mut self, shard: ShardId) -> Self {
-        self.shard = shard;
+        self.shard = Some(shard);
         self
     }
 

@@ -8,7 +8,7 @@ use quorate_protocol::{Durability, Leadership, NodeId, Quorums};
 use quorate_server::directory::{self, BootId, DirectoryError, DirectorySettings};
 use quorate_server::disk::RealDisk;
 use quorate_server::node::RecoveryError;
-use quorate_server::server::{self, Listeners, ServerError, ServerSettings};
+use quorate_server::server::{self, ServerError, ServerSettings};
 use rustix::process::Signal;
 
 fn start(directory: &Path) -> Server {
@@ -115,7 +115,8 @@ fn run(directory: &Path, boot: Option<BootId>) -> Result<(), ServerError> {
     };
     let mut settings = ServerSettings::new(identity, [node].into_iter().collect(), data(directory));
     settings.boot = boot;
-    server::run(settings, Listeners::bind("127.0.0.1:0", None).unwrap(), async {})
+    let listeners = settings.listen("127.0.0.1:0", None).unwrap();
+    server::run(settings, listeners, async {})
 }
 
 #[test]

@@ -14,7 +14,7 @@ use quorate_protocol::response::{Obstacle, Refusal, Status};
 use quorate_protocol::{Durability, Leadership, NodeId, Quorums};
 use quorate_server::directory::DirectorySettings;
 use quorate_server::node::NodeError;
-use quorate_server::server::{self, Listeners, ServerError, ServerSettings};
+use quorate_server::server::{self, ServerError, ServerSettings};
 use smol::block_on;
 use smol::channel::{Sender, bounded};
 use tempfile::TempDir;
@@ -103,7 +103,7 @@ impl Cluster {
         let thread = thread::spawn(move || {
             // If another test starts a program, that program holds the ports of a server that has just ended
             // until it runs.
-            let bind = || Listeners::bind(&clients, peers.as_deref()).ok();
+            let bind = || settings.listen(&clients, peers.as_deref()).ok();
             let listeners = wait_for("the ports of the last server", bind);
             server::run(settings, listeners, async move {
                 // The server stops when it receives a message, and also when the sender is dropped.

@@ -12,11 +12,10 @@ use std::time::Duration;
 
 use crate::support::{Addresses, PROGRAM, Server, client, command, wait_for};
 use quorate_protocol::{Durability, Leadership, NodeId, Quorums};
-use quorate_server::NodeSettings;
 use quorate_server::directory::DirectorySettings;
 use quorate_server::disk::{Disk, RealDisk};
 use quorate_server::machine::Mount;
-use quorate_server::server::{self, ExtendedSettings, Resolver, ServerError, ServerSettings};
+use quorate_server::server::{self, Resolver, ServerError, ServerSettings};
 use smol::channel::{Sender, bounded};
 use socket2::{Domain, Socket, Type};
 
@@ -27,9 +26,8 @@ struct Replica {
 }
 
 impl Replica {
-    fn start(settings: impl Into<ExtendedSettings>, clients: SocketAddr, own: Option<&str>) -> Self {
-        let settings = settings.into();
-        let listeners = settings.server.listen(&clients.to_string(), own).unwrap();
+    fn start(settings: ServerSettings, clients: SocketAddr, own: Option<&str>) -> Self {
+        let listeners = settings.listen(&clients.to_string(), own).unwrap();
         let (stop, stopped) = bounded::<()>(1);
         let shutdown = async move {
             // A dropped sender stops the replica as well.
@@ -202,54 +200,10 @@ fn a_program_that_the_same_process_has_started_does_not_keep_the_lock_of_a_data_
     program.wait().unwrap();
 }
 
-/// If this no longer compiles, neither do the programs that embed a replica. Add the new setting to
-/// `ExtendedSettings` instead.
 #[test]
-fn a_replica_runs_with_literals_that_name_all_fields_of_its_settings() {
+fn one_request_has_room_whatever_the_limit_of_unfinished_requests() {
     let (here, directory) = (Addresses::take(), tempfile::tempdir().unwrap());
-    let defaults = settings(1, 1, here.client(1), directory.path());
-    let node = NodeSettings {
-        nodes: defaults.node.nodes,
-        replica_addresses: [].into(),
-        advertise: here.client(1).to_string(),
-        heartbeat: Duration::from_millis(50),
-        election_timeout: Duration::from_millis(300),
-        election_seed: 0,
-        lease: None,
-        uncommitted_bytes_max: 64 << 20,
-        window_bytes_max: 8 << 20,
-        tail_bytes_max: 16 << 20,
-        checkpoint_interval_bytes: 256 << 20,
-        checkpoint_keeps_up: true,
-        log_retention_bytes: 0,
-        transfer_bytes_per_second: 0,
-        memory_bytes_max: u64::MAX,
-        watch_history_bytes: 0,
-        admits_replaced: false,
-        session_timeout: Duration::from_secs(600),
-        in_flight_max: 100,
-        disk_stall: Duration::from_secs(2),
-        disk_timeout: Duration::from_secs(30),
-        slow_call: Duration::ZERO,
-        warnings: String::new(),
-    };
-    let mut settings = ExtendedSettings::from(ServerSettings {
-        identity: defaults.identity,
-        join: None,
-        data: defaults.data,
-        boot: None,
-        disk: Arc::new(RealDisk),
-        peers: [].into(),
-        listen_peers: None,
-        resolver: Resolver::default(),
-        tls: None,
-        node,
-        segment_bytes: 4 << 20,
-        checkpoint_bytes_per_second: 0,
-        connections_max: 10,
-        busy_poll: Duration::ZERO,
-        started: || {},
-    });
+    let mut settings = settings(1, 1, here.client(1), directory.path());
     settings.unfinished_bytes_max = 1;
     let _replica = Replica::start(settings, here.client(1), None);
     let client = client(here.client(1));

@@ -222,7 +222,7 @@ fn checkpoint_bytes(backup: &Checked) -> u64 {
 
 /// `--shard` is 1 if it is left out, so only another number shows what the operator means.
 fn compare_shards(intent: Intent<'_>, comparison: &Comparison) -> Option<(Weight, String)> {
-    let setting = intent.plan.shard;
+    let setting = intent.plan.server.shard.unwrap_or(1);
     let Some(restored) = comparison.shard else { return object_to_unsharded(setting, comparison) };
     let id = restored.id;
     let (weight, text) = match comparison.replaced_shard {
