@@ -10,8 +10,8 @@ use futures_lite::{StreamExt, stream};
 use quorate_protocol::handshake::{HelloRefusal, ReplicaHello, Reply, Role};
 use quorate_protocol::{NodeId, frame, limits};
 
+use super::accept::{ACCEPT_PAUSE, ListenerKind, accepted_stream};
 use super::probe::within;
-use super::{ACCEPT_PAUSE, ListenerKind, accepted_stream};
 use crate::net::HELLO_TIMEOUT;
 use crate::net::reactor::Reactor;
 use crate::net::stream::{Receiver, SharedBuffers, Stream};
