@@ -67,10 +67,8 @@ struct Stored {
 enum AskError {
     #[error(transparent)]
     Probe(#[from] ProbeError),
-    #[error("the member runs an older release, in which no node can join: upgrade it")]
-    Older,
     #[error("the member does not say who the members are: {0}")]
-    NoMembers(Refusal),
+    NoMembers(ProbeError),
     #[error("the cluster is changing its members now")]
     Changing,
     #[error(
@@ -365,9 +363,7 @@ async fn ask_for_awaited_shard(
 ) -> Result<Option<ShardId>, AskError> {
     let waits = match probe.ask_health().await {
         // A new shard gets its users only when it is added.
-        Err(ProbeError::Refused(refusal))
-            if matches!(refusal.reason(), Reason::Unauthenticated | Reason::Unsupported) =>
-        {
+        Err(ProbeError::Refused(refusal)) if refusal.reason() == Reason::Unauthenticated => {
             return Ok(None);
         }
         health => health?.problem(ProblemKind::ShardWaits).is_some(),
@@ -395,8 +391,7 @@ fn members_of(outcome: Outcome<'_>) -> Result<Members, AskError> {
         Outcome::Members(members) if members.settled => Ok(*members),
         // A change of the members that is in progress may still be undone. So the new node asks again later.
         Outcome::Members(_) => Err(AskError::Changing),
-        Outcome::Refused(Refusal::Unsupported(_)) => Err(AskError::Older),
-        Outcome::Refused(refusal) => Err(AskError::NoMembers(refusal)),
+        Outcome::Refused(refusal) => Err(AskError::NoMembers(ProbeError::Refused(refusal))),
         _ => Err(ProbeError::Malformed.into()),
     }
 }

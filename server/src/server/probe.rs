@@ -35,7 +35,7 @@ pub(crate) enum ProbeError {
     Deadline,
     #[error("the node refused the connection: {0}")]
     Unwelcome(HelloRefusal),
-    #[error("{0}")]
+    #[error("{0}{advice}", advice = advice(.0))]
     Refused(Refusal),
     #[error("the program that answers has closed the connection: its log may say why")]
     Closed,
@@ -43,6 +43,14 @@ pub(crate) enum ProbeError {
     Malformed,
     #[error("the connection cannot be encrypted: {0}")]
     Tls(#[from] TlsError),
+}
+
+/// The end of the message about a refusal. Every supported release knows all questions of a probe.
+fn advice(refusal: &Refusal) -> &'static str {
+    match refusal {
+        Refusal::Unsupported(_) => "; its release is too old: upgrade it first",
+        _ => "",
+    }
 }
 
 /// A connection that a node has welcomed.
