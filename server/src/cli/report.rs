@@ -8,8 +8,8 @@ use super::offline::Reached;
 use crate::checkpoint::Skipped;
 use crate::offline::archive::{Coverage, Position, Span};
 use crate::offline::{
-    Checked, CurrentMember, Doubt, Finding, Judgement, Manifest, MemberSummary, Restored, Severity,
-    display_bytes, display_time, hex,
+    Checked, CurrentMember, Doubt, Finding, Manifest, MemberSummary, Restored, Severity, display_bytes,
+    display_time, hex,
 };
 
 /// Width that every terminal is assumed to have.
@@ -42,7 +42,8 @@ fn replicas_of(count: u8) -> String {
     if count == 1 { "1 replica".into() } else { format!("{count} replicas") }
 }
 
-pub(super) fn describe_check(Judgement { checked, doubt, archive }: &Judgement) -> String {
+pub(super) fn describe_check(checked: &Checked) -> String {
+    let Checked { doubt, archive, .. } = checked;
     let kind = if checked.backup.is_some() { "backup" } else { "data directory" };
     let mut text = format!("{kind} {}\n", checked.directory);
     if let Some(identity) = &checked.identity {
@@ -122,7 +123,7 @@ pub(super) fn describe_check(Judgement { checked, doubt, archive }: &Judgement) 
         line(&mut text, "committed", format_args!("at least to entry {}", log.committed));
     }
     let origin = checked.identity.as_ref().and_then(|identity| identity.origin.as_ref());
-    match last_entry(checked, archive.as_ref()) {
+    match last_entry(checked) {
         // The skipped indexes would make this copy look newer than any other.
         Some(last) if origin.is_some_and(|origin| last.index <= origin.index) => {
             line(&mut text, "last entry", "none since the restore")
@@ -152,7 +153,8 @@ pub(super) fn describe_check(Judgement { checked, doubt, archive }: &Judgement) 
 }
 
 /// The newest entry in any of the files. Operators compare copies by it.
-fn last_entry(checked: &Checked, archive: Option<&Coverage>) -> Option<Position> {
+fn last_entry(checked: &Checked) -> Option<Position> {
+    let archive = checked.archive.as_ref();
     let in_checkpoints = checked.checkpoints.iter().filter_map(|checkpoint| {
         Some(Position { term: checkpoint.whole.as_ref()?.term, index: checkpoint.index })
     });
@@ -257,7 +259,7 @@ pub(super) fn describe_manifest(manifest: &Manifest) -> String {
 }
 
 pub(super) fn describe_restored(data: &str, restored: &Restored, reached: &Reached) -> String {
-    let Restored { manifest, checkpoint, identity } = restored;
+    let Restored { manifest, checkpoint, identity, .. } = restored;
     let &Reached { last, committed, may_vary, ref time } = reached;
     let mut text = format!("restored {data}\n");
     let (m, n) = (identity.quorums.replicas(), identity.quorums.quorum());
@@ -345,18 +347,16 @@ mod tests {
             formed: true,
             members: Vec::new(),
         };
-        let text = describe_check(&Judgement {
-            checked: Checked {
-                directory: "data".into(),
-                ok: true,
-                identity: Some(identity),
-                membership: Some(MembershipSummary { replicas: 1, quorum: 1, members }),
-                backup: None,
-                vote: None,
-                checkpoints: Vec::new(),
-                log: None,
-                findings: Vec::new(),
-            },
+        let text = describe_check(&Checked {
+            directory: "data".into(),
+            ok: true,
+            identity: Some(identity),
+            membership: Some(MembershipSummary { replicas: 1, quorum: 1, members }),
+            backup: None,
+            vote: None,
+            checkpoints: Vec::new(),
+            log: None,
+            findings: Vec::new(),
             doubt: None,
             archive: None,
         });

@@ -16,8 +16,8 @@ use super::archive::{LATER, Later};
 use super::doubt::DOUBT;
 use super::manifest::{BackedUpCheckpoint, Manifest, SUCCESSOR};
 use super::{
-    Doubt, OfflineError, check_and_judge, checkpoints_of, list_existing, log_of, promised,
-    refuse_unless_empty, text, wrong_use,
+    Doubt, OfflineError, check_up_to, checkpoints_of, list_existing, log_of, promised, refuse_unless_empty,
+    text, wrong_use,
 };
 use crate::checkpoint::{self, CheckpointError, CheckpointInfo, Damage, Owner, Skipped};
 use crate::directory::log_names::segment_first;
@@ -50,7 +50,7 @@ pub fn backup(disk: &dyn Disk, from: &Path, to: &Path) -> Result<Backup, Offline
 /// Verifies the existing backup `from`, and writes it as a tar file. Damage in its later entries is reported only
 /// after that, as the tar file can still restore what comes before the damage.
 pub(crate) fn pack(disk: &dyn Disk, from: &Path, out: &mut dyn Write) -> Result<Manifest, OfflineError> {
-    if let Some(wrong) = check_and_judge(disk, from, 0)?.checked.first_wrong() {
+    if let Some(wrong) = check_up_to(disk, from, 0)?.first_wrong() {
         return Err(OfflineError::Damaged(format!(
             "{}: {}; {}",
             from.join(&wrong.file).display(),

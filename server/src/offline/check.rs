@@ -47,7 +47,7 @@ const LOST_VOTE_ALONE: &str = "this node's term and vote are lost, so no node st
                                empty directory";
 const BAD_BACKUP: &str = "this backup cannot be restored: use another copy of it, or another backup";
 
-/// The result of a check: the content of a directory, and all problems.
+/// The result of a check: the content of a directory, and all problems. `check --format json` prints this.
 #[derive(Debug, Serialize)]
 pub struct Checked {
     /// The directory's path, as the caller gave it.
@@ -70,6 +70,10 @@ pub struct Checked {
     pub log: Option<LogSummary>,
     /// All problems, including harmless ones.
     pub findings: Vec<Finding>,
+    /// Why the directory may be no good copy of its cluster.
+    pub(crate) doubt: Option<Doubt>,
+    /// What the later entries of a backup can restore.
+    pub(crate) archive: Option<Coverage>,
 }
 
 impl Checked {
@@ -173,26 +177,15 @@ pub struct Finding {
 /// Checks a data directory or a backup. Returns an error only if the directory is neither of them, or is in
 /// use.
 pub fn check(disk: &dyn Disk, directory: &Path) -> Result<Checked, OfflineError> {
-    Ok(check_and_judge(disk, directory, Index::MAX)?.checked)
-}
-
-/// The result of a [`check()`], and what its released type has no fields for. `check --format json` prints this.
-#[derive(Debug, Serialize)]
-pub(crate) struct Judgement {
-    #[serde(flatten)]
-    pub(crate) checked: Checked,
-    /// Why the directory may be no good copy of its cluster.
-    pub(crate) doubt: Option<Doubt>,
-    /// What the later entries of a backup can restore.
-    pub(crate) archive: Option<Coverage>,
+    check_up_to(disk, directory, Index::MAX)
 }
 
 /// Makes a [`check()`]. Of the later entries of a backup, it reads only those up to `last_later`.
-pub(crate) fn check_and_judge(
+pub(crate) fn check_up_to(
     disk: &dyn Disk,
     directory: &Path,
     last_later: Index,
-) -> Result<Judgement, OfflineError> {
+) -> Result<Checked, OfflineError> {
     let names = list_existing(disk, directory)?;
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
     let is_backup = is_backup(&names);
@@ -231,10 +224,9 @@ pub(crate) fn check_and_judge(
     let at_checkpoint = |own| check.newest.as_ref().map(|newest| members_at(newest, own));
     let mut members = source.map(|own| at_checkpoint(own).unwrap_or_else(|| own.membership()));
     let log = check.log(&whole, must_reach, may_be_absent, members.as_mut());
-    let mut archive = None;
     if let Some(manifest) = &manifest {
         check.against_manifest(manifest, &whole, log.as_ref());
-        archive = check.later_entries(manifest, last_later, members.as_mut());
+        check.checked.archive = check.later_entries(manifest, last_later, members.as_mut());
     }
     if let Some(own) = source {
         check.checked.membership = Some(MembershipSummary::new(own, members.as_ref()));
@@ -247,7 +239,7 @@ pub(crate) fn check_and_judge(
         let last_term = log.as_ref().map_or(0, |log| log.last_term);
         check.check_vote_files(identity, last_term.max(whole.last().map_or(0, |newest| newest.term)));
     }
-    let doubt = identity.as_ref().and_then(|own| match is_backup {
+    check.checked.doubt = identity.as_ref().and_then(|own| match is_backup {
         // Backups of releases before 0.1.2 record no doubt, but their entries may show one.
         true => check
             .is_archive_cut_off
@@ -256,7 +248,7 @@ pub(crate) fn check_and_judge(
             .or_else(|| Doubt::of_members(own, &members.unwrap_or_default())),
         false => Doubt::of_directory(disk, directory, own),
     });
-    Ok(Judgement { checked: check.finish(identity), doubt, archive })
+    Ok(check.finish(identity))
 }
 
 struct Check<'a> {
@@ -287,6 +279,8 @@ impl<'a> Check<'a> {
             checkpoints: Vec::new(),
             log: None,
             findings: Vec::new(),
+            doubt: None,
+            archive: None,
         };
         Self {
             disk,

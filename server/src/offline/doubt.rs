@@ -2,7 +2,7 @@
 //! this one judgement.
 //!
 //! A backup lacks most of the files that show a doubt. So it gets the file `doubt`, with the name of the
-//! [`Doubt`] as a JSON string. Releases before 0.1.2 neither write nor read that file.
+//! [`Doubt`] as a JSON string. Backups of releases before 0.1.2 lack that file.
 
 use std::io::ErrorKind;
 use std::path::Path;

@@ -76,11 +76,11 @@ use crate::log::{LogError, ReadError};
 pub use backup::{Backup, backup};
 pub(crate) use backup::{Original, pack};
 pub(crate) use backups::{Backups, existing_backup, scheduled_backups};
+pub(crate) use check::check_up_to;
 pub use check::{
     BackupSummary, Checked, CheckpointSummary, CurrentMember, Finding, IdentitySummary, LogSummary,
     MemberSummary, MembershipSummary, OriginSummary, Severity, VoteSummary, WholeCheckpoint, check,
 };
-pub(crate) use check::{Judgement, check_and_judge};
 pub(crate) use comparison::{Comparison, Evidence, Regained};
 pub(crate) use doubt::Doubt;
 pub use dump::{DumpSettings, dump};

@@ -24,8 +24,8 @@ use super::backup::{copy_file, put_doubt};
 use super::doubt::{Doubt, current_members};
 use super::restore::Takeover;
 use super::{
-    BackedUpCheckpoint, Changes, Contents, Manifest, NewCluster, OfflineError, Original, Restored,
-    checkpoints_of, list_existing, log_of, promised, refuse_unless_empty, text, wrong_use,
+    BackedUpCheckpoint, Changes, Manifest, NewCluster, OfflineError, Original, Restored, checkpoints_of,
+    list_existing, log_of, promised, refuse_unless_empty, text, wrong_use,
 };
 use crate::checkpoint::{self, CheckpointError, CheckpointInfo, part};
 use crate::directory::{
@@ -192,17 +192,12 @@ impl Survivor {
     /// and the durability. `fresh` is a new random number that identifies the directory.
     ///
     /// The new cluster skips at least 10¹² revisions, so that its fencing tokens are above those of the old one.
-    pub fn recover(&self, disk: &Arc<dyn Disk>, fresh: Incarnation) -> Result<Restored, OfflineError> {
-        Ok(self.recover_contents(disk, fresh, None)?.0)
-    }
-
-    /// Like [`recover`](Self::recover), and says what the new cluster has.
-    pub(crate) fn recover_contents(
+    pub(crate) fn recover(
         &self,
         disk: &Arc<dyn Disk>,
         fresh: Incarnation,
         replacement: Option<&Replacement<'_>>,
-    ) -> Result<(Restored, Contents), OfflineError> {
+    ) -> Result<Restored, OfflineError> {
         self.back_up(disk)?;
         let settings = DirectorySettings {
             cluster: self.identity.cluster.clone(),

@@ -44,6 +44,7 @@ pub struct Restored {
     pub checkpoint: CheckpointInfo,
     /// The directory's identity.
     pub identity: Identity,
+    pub(crate) contents: Contents,
 }
 
 /// What the operator has to know about restored data.
@@ -107,9 +108,7 @@ pub fn restore(
     segment_bytes: u64,
 ) -> Result<Restored, OfflineError> {
     refuse_unless_empty(&**disk, from, to)?;
-    Ok(NewCluster::read(&**disk, from, Changes::default())?
-        .write(disk, to, settings, fresh, segment_bytes)?
-        .0)
+    NewCluster::read(&**disk, from, Changes::default())?.write(disk, to, settings, fresh, segment_bytes)
 }
 
 /// Like [`restore`], but leaves out the users, so that every client has all permissions in the new cluster. This
@@ -124,7 +123,7 @@ pub fn restore_without_users(
 ) -> Result<Restored, OfflineError> {
     let changes = Changes { without_users: true, ..Changes::default() };
     refuse_unless_empty(&**disk, from, to)?;
-    Ok(NewCluster::read(&**disk, from, changes)?.write(disk, to, settings, fresh, segment_bytes)?.0)
+    NewCluster::read(&**disk, from, changes)?.write(disk, to, settings, fresh, segment_bytes)
 }
 
 /// The state with which a new cluster begins. It is all in memory, so a temporary backup can make room for it.
@@ -211,7 +210,7 @@ impl NewCluster {
         settings: &DirectorySettings,
         fresh: Incarnation,
         segment_bytes: u64,
-    ) -> Result<(Restored, Contents), OfflineError> {
+    ) -> Result<Restored, OfflineError> {
         let Self { state, takeover, contents, mut others, replaced, offset_growth } = self;
         let manifest = state.manifest.clone();
         others.extend(replaced.map(|data| UsedIndexes::of_directory(&**disk, &data)));
@@ -245,7 +244,7 @@ impl NewCluster {
         disk.remove(&unfinished).map_err(failed("remove", &unfinished))?;
         disk.sync_directory(to).map_err(failed("sync", to))?;
         drop(lock);
-        Ok((Restored { manifest, checkpoint, identity }, contents))
+        Ok(Restored { manifest, checkpoint, identity, contents })
     }
 }
 

@@ -346,7 +346,7 @@ fn users_are_restored_with_their_cluster_unless_they_are_left_out() {
             Changes { without_users, ..Changes::default() },
         );
         let cluster = NewCluster::read(&*real, &from, changes).unwrap();
-        let (_, contents) = cluster.write(&real, &to, &settings(), Incarnation(12), 16 << 10).unwrap();
+        let contents = cluster.write(&real, &to, &settings(), Incarnation(12), 16 << 10).unwrap().contents;
         assert_eq!(contents, Contents { has_users: !without_users, shard: None, region: None });
     }
 }

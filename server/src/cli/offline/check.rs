@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use quorate_command_line::duration;
-use quorate_protocol::Index;
 
 use super::input::{Input, usual_scratch};
 use super::{print_and, report};
@@ -15,7 +14,7 @@ use crate::cli::EXIT_FAILURE;
 use crate::cli::report::describe_check;
 use crate::disk::Disk;
 use crate::offline::archive::{Later, has_later_entries};
-use crate::offline::{self, Finding, Judgement, Manifest, OfflineError, Severity, display_time};
+use crate::offline::{self, Checked, Finding, Manifest, OfflineError, Severity, display_time};
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct Check {
@@ -47,29 +46,29 @@ pub(super) fn run(check: &Check, disk: &Arc<dyn Disk>) -> Result<ExitCode, Offli
     }
     let given_path = given.path.clone();
     let Input { disk, path } = given.newest()?;
-    let mut judgement = offline::check_and_judge(&*disk, &path, Index::MAX)?;
+    let mut checked = offline::check(&*disk, &path)?;
     if path != given_path {
-        judgement.archive.get_or_insert_default();
+        checked.archive.get_or_insert_default();
         let others =
             offline::scheduled_backups(&*disk, &given_path)?.into_iter().filter(|other| *other != path);
-        others.rev().for_each(|other| add_other_backup(&mut judgement, &*disk, &other));
+        others.rev().for_each(|other| add_other_backup(&mut checked, &*disk, &other));
     }
-    let code = if judgement.checked.ok { ExitCode::SUCCESS } else { EXIT_FAILURE.into() };
+    let code = if checked.ok { ExitCode::SUCCESS } else { EXIT_FAILURE.into() };
     match check.format {
-        Format::Text => report(&describe_check(&judgement), code),
+        Format::Text => report(&describe_check(&checked), code),
         Format::Json => {
-            let text = serde_json::to_string_pretty(&judgement).expect("all keys of a report are names");
+            let text = serde_json::to_string_pretty(&checked).expect("all keys of a report are names");
             print_and(&(text + "\n"), code)
         }
     }
 }
 
 /// Adds what another backup of the schedule can restore, and what is wrong with it, if it has later entries.
-fn add_other_backup(judgement: &mut Judgement, disk: &dyn Disk, path: &Path) {
+fn add_other_backup(checked: &mut Checked, disk: &dyn Disk, path: &Path) {
     if !has_later_entries(disk, path) {
         return;
     }
-    let other = offline::check_and_judge(disk, path, Index::MAX);
+    let other = offline::check(disk, path);
     // The schedule may have removed them during the check.
     if !has_later_entries(disk, path) {
         return;
@@ -82,24 +81,24 @@ fn add_other_backup(judgement: &mut Judgement, disk: &dyn Disk, path: &Path) {
         act: "use another copy of this backup".into(),
     };
     let findings = match other {
-        Ok(Judgement { mut checked, archive, .. }) => {
+        Ok(Checked { mut findings, archive, .. }) => {
             let mut archive = archive.unwrap_or_default();
             // With another backup after it, its end is a hole in the middle of the archive.
-            checked.findings.extend(archive.missing_end.take().map(|what| wrong("later", what)));
-            judgement.archive.get_or_insert_default().extend_back(archive);
-            checked.findings
+            findings.extend(archive.missing_end.take().map(|what| wrong("later", what)));
+            checked.archive.get_or_insert_default().extend_back(archive);
+            findings
         }
         Err(error) => vec![wrong("", error.to_string())],
     };
     let name = path.file_name().unwrap_or_default().display();
     for finding in findings.into_iter().filter(|finding| finding.severity == Severity::Wrong) {
-        judgement.checked.ok = false;
+        checked.ok = false;
         let file = format!("../{name}/{}", finding.file);
         let act = format!(
             "{}. If the schedule removed {name} while it was copied, delete it from the copy",
             finding.act
         );
-        judgement.checked.findings.push(Finding { file, act, ..finding });
+        checked.findings.push(Finding { file, act, ..finding });
     }
 }
 

@@ -77,8 +77,8 @@ pub(super) fn run(recover: &Recover, disk: &Arc<dyn Disk>) -> Result<ExitCode, O
         advise_on_room(error, &earlier, ", or give --output on another disk instead of --in-place")
     };
     let fresh = directory::random_incarnation()?;
-    let (restored, contents) = found.recover_contents(disk, fresh, replacement.as_ref()).map_err(advised)?;
-    report(&describe_contents(contents), ExitCode::SUCCESS)?;
+    let restored = found.recover(disk, fresh, replacement.as_ref()).map_err(advised)?;
+    report(&describe_contents(&restored.contents), ExitCode::SUCCESS)?;
     if let Some(replacement) = replacement {
         let text = describe_recovered(&data, &restored) + &commit(replacement)?;
         return report(&(text + "Start the node with its settings unchanged.\n"), ExitCode::SUCCESS);

@@ -19,7 +19,7 @@ use crate::cli::{EXIT_FAILURE, PROGRAM, odd_name, refuse};
 use crate::directory::{self, Identity, Replacement};
 use crate::disk::Disk;
 use crate::offline::archive::Before;
-use crate::offline::{self, Changes, Contents, Judgement, NewCluster, OfflineError};
+use crate::offline::{self, Changes, Checked, Contents, NewCluster, OfflineError};
 use crate::settings::{Plan, Settings, WrongSetting};
 use objections::{Intent, Objections, UserChoice, Weight};
 
@@ -115,14 +115,14 @@ pub(super) fn run(
     let other_backups = offline::scheduled_backups(&*input.disk, &input.path)?;
     let (input, before) = input.choose(wanted)?;
     offline::refuse_unless_empty(&**disk, &input.path, &to)?;
-    let judged = judge(&input, before).ok();
+    let checked = check_backup(&input, before).ok();
     let replaced = in_place.then(|| server.data.clone());
     let changes = Changes { without_users, before, replaced, other_backups, takeover: None };
     let mut cluster = NewCluster::read(&*input.disk, &input.path, changes)?;
     let reached = Reached::find(&input, Some(cluster.last() + 1), wanted)?;
     let comparison = intent.compare(&input, reached.last)?;
     cluster.stay_above_offset(comparison.offset_max);
-    if Objections::find(intent, &comparison, judged.as_ref(), reached.last).say() == Weight::Refusal {
+    if Objections::find(intent, &comparison, checked.as_ref(), reached.last).say() == Weight::Refusal {
         return Err(OfflineError::WrongUse("the restore is refused, and nothing was changed".into()));
     }
     // The copy of a pipe makes room for the new checkpoint.
@@ -130,18 +130,18 @@ pub(super) fn run(
     if let Some(replacement) = &replacement {
         cluster.check_room(replacement).map_err(advised)?;
     }
-    let (restored, contents) =
+    let restored =
         cluster.write(disk, &to, &server.identity, fresh, server.segment_bytes).map_err(advised)?;
     let old = replacement.map(commit).transpose()?.unwrap_or_default();
     let text = describe_restored(&server.data.display().to_string(), &restored, &reached)
-        + &describe_contents(contents)
+        + &describe_contents(&restored.contents)
         + &old;
     report(&text, ExitCode::SUCCESS)
 }
 
 /// Checks the backup, as far as the state before an entry needs it.
-fn judge(input: &Input, before: Option<Index>) -> Result<Judgement, OfflineError> {
-    offline::check_and_judge(
+fn check_backup(input: &Input, before: Option<Index>) -> Result<Checked, OfflineError> {
+    offline::check_up_to(
         &*input.disk,
         &input.path,
         before.map_or(Index::MAX, |before| before.saturating_sub(1)),
@@ -166,9 +166,9 @@ fn check_only(
         false => offline::refuse_unless_empty(&**disk, &input.path, &server.data)?,
     }
     offline::refuse_unless_backup(&*input.disk, &input.path)?;
-    let judgement = judge(&input, before)?;
-    if !judgement.checked.ok {
-        return report(&describe_check(&judgement), EXIT_FAILURE.into());
+    let checked = check_backup(&input, before)?;
+    if !checked.ok {
+        return report(&describe_check(&checked), EXIT_FAILURE.into());
     }
     let reached = Reached::find(&input, before, wanted)?;
     if reached.may_vary {
@@ -176,15 +176,15 @@ fn check_only(
         message::say(PROGRAM, format_args!("that is {}", reached.time));
     }
     let comparison = intent.compare(&input, reached.last)?;
-    let mut objections = Objections::find(intent, &comparison, Some(&judgement), reached.last);
+    let mut objections = Objections::find(intent, &comparison, Some(&checked), reached.last);
     objections.check_start(plan, has_all_settings);
-    objections.check_disk_space(&judgement.checked, free_bytes);
+    objections.check_disk_space(&checked, free_bytes);
     let (verdict, code) = match objections.say() {
         Weight::Refusal => ("a restore would be refused; nothing was changed", EXIT_FAILURE.into()),
         Weight::Warning => {
             ("restore only if you accept these warnings; nothing was changed", EXIT_FAILURE.into())
         }
-        Weight::Note if judgement.checked.membership.is_none() => ("the backup is intact", ExitCode::SUCCESS),
+        Weight::Note if checked.membership.is_none() => ("the backup is intact", ExitCode::SUCCESS),
         Weight::Note => {
             ("the backup is intact, and has the same members and quorum as the settings", ExitCode::SUCCESS)
         }
@@ -229,14 +229,14 @@ fn nearest_directory(data: &Path) -> &Path {
 
 /// Says if a new cluster is open, serves nothing yet, or shares nothing any more. The old one may have got its users
 /// only after this copy was made.
-pub(super) fn describe_contents(Contents { has_users, shard, region }: Contents) -> String {
+pub(super) fn describe_contents(Contents { has_users, shard, region }: &Contents) -> String {
     let waits = shard.map(|shard| {
         format!(
             "This is shard {shard} of a sharded cluster. It serves no key until you start its nodes, and run \
              'quorate shards repair HOST:PORT' with an address of each restored shard.\n"
         )
     });
-    let is_apart = region.map(|(name, prefix)| {
+    let is_apart = region.as_ref().map(|(name, prefix)| {
         format!(
             "This was region {name}, but the new cluster is not a region: its keys that begin with \"{}\" are shared \
              no more. To share them again, run 'quorate regions remove {name} --force' at another region, delete them \
@@ -245,7 +245,7 @@ pub(super) fn describe_contents(Contents { has_users, shard, region }: Contents)
         )
     });
     waits.or(is_apart).unwrap_or_default()
-        + if has_users {
+        + if *has_users {
             ""
         } else {
             "There are no users, so every client that the nodes let in has all permissions.\n"

@@ -83,7 +83,7 @@ fn backed_up(fill: impl FnOnce(&mut Log)) -> (tempfile::TempDir, PathBuf) {
 
 fn restore(from: &Path, changes: Changes, disk: &Arc<dyn Disk>, to: &Path, replicas: u8) -> Restored {
     let cluster = NewCluster::read(&RealDisk, from, changes).unwrap();
-    cluster.write(disk, to, &settings(replicas), Incarnation(12), SEGMENT_BYTES).unwrap().0
+    cluster.write(disk, to, &settings(replicas), Incarnation(12), SEGMENT_BYTES).unwrap()
 }
 
 fn raise(disk: &Arc<dyn Disk>, data: &Path, index: Index) -> Result<(), RecoveryError> {

@@ -18,7 +18,7 @@ use crate::directory::{
 use crate::disk::{Call, Hook, RealDisk};
 use crate::log::inspect::{LogBatchKind, LogItem};
 use crate::log::{Log, LogSettings};
-use crate::offline::{Judgement, backup, check, check_and_judge};
+use crate::offline::{backup, check};
 
 fn node(id: u8) -> NodeId {
     NodeId::try_from(id).unwrap()
@@ -103,7 +103,7 @@ fn find(directory: &TempDir) -> Result<Survivor, OfflineError> {
 /// Makes the new cluster, and returns its identity and its values.
 fn recover(found: &Survivor) -> (Identity, Vec<String>) {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    let restored = found.recover(&disk, Incarnation(99)).unwrap();
+    let restored = found.recover(&disk, Incarnation(99), None).unwrap();
     for directory in [&found.to, &found.backup] {
         let checked = check(&RealDisk, directory).unwrap();
         assert!(checked.ok, "{:?}", checked.findings);
@@ -293,10 +293,10 @@ fn a_directory_and_its_backup_and_its_recovery_have_the_same_doubt() {
         let (data, copy) = (directory.path().join("data"), directory.path().join("copy"));
         change(&data);
         backup(&RealDisk, &data, &copy).unwrap();
-        assert_eq!(check_and_judge(&RealDisk, &data, 0).unwrap().doubt, doubt);
-        let Judgement { checked, doubt: judged, .. } = check_and_judge(&RealDisk, &copy, 0).unwrap();
+        assert_eq!(check(&RealDisk, &data).unwrap().doubt, doubt);
+        let checked = check(&RealDisk, &copy).unwrap();
         assert!(checked.findings.is_empty(), "{doubt:?}: {:?}", checked.findings);
-        assert_eq!(judged, doubt);
+        assert_eq!(checked.doubt, doubt);
         let found = find(&directory).unwrap();
         assert_eq!(
             found.doubt.map(|doubt| doubt.to_string()).or(found.damage),
@@ -376,7 +376,7 @@ fn a_takeover_in_place_notices_a_quota_that_the_free_space_does_not_show() {
     let disk: Arc<dyn Disk> = Arc::new(Quota);
     let replacement = Replacement::begin(&*disk, &data).unwrap();
     let found = Survivor::in_place(&*disk, &data, &replacement).unwrap();
-    let error = found.recover_contents(&disk, Incarnation(99), Some(&replacement)).err().unwrap();
+    let error = found.recover(&disk, Incarnation(99), Some(&replacement)).err().unwrap();
     assert!(error.to_string().contains("reserve disk space for the new node"), "{error}");
 }
 
@@ -462,7 +462,7 @@ fn a_takeover_in_place_that_is_killed_anywhere_leaves_the_old_data_or_the_new_an
         let take_over = || {
             let replacement = Replacement::begin(&*disk, &data)?;
             let found = Survivor::in_place(&*disk, &data, &replacement)?;
-            found.recover_contents(&disk, Incarnation(99), Some(&replacement))?;
+            found.recover(&disk, Incarnation(99), Some(&replacement))?;
             Ok::<_, OfflineError>(replacement.commit()?)
         };
         let is_done = take_over().is_ok();

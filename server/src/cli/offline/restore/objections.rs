@@ -9,7 +9,7 @@ use super::super::input::Input;
 use crate::cli::PROGRAM;
 use crate::cli::report::describe_doubt;
 use crate::node::data_bytes_max;
-use crate::offline::{self, Checked, Comparison, Evidence, Judgement, OfflineError, Regained, display_bytes};
+use crate::offline::{self, Checked, Comparison, Evidence, OfflineError, Regained, display_bytes};
 use crate::settings::Plan;
 
 /// What an objection prevents.
@@ -67,17 +67,17 @@ impl Objections {
     pub(super) fn find(
         intent: Intent<'_>,
         comparison: &Comparison,
-        judgement: Option<&Judgement>,
+        checked: Option<&Checked>,
         last: Index,
     ) -> Self {
         let Intent { plan, users, .. } = intent;
         let server = &plan.server;
         let has_users = comparison.has_users() && users != UserChoice::LeaveOut;
         let mut found = Self { list: Vec::new(), advice: None, has_users };
-        if let Some(judgement) = judgement {
-            found.add_all(Weight::Warning, judgement.doubt.map(describe_doubt));
-            found.compare_members(plan, &judgement.checked);
-            found.compare_memory(plan, &judgement.checked);
+        if let Some(checked) = checked {
+            found.add_all(Weight::Warning, checked.doubt.map(describe_doubt));
+            found.compare_members(plan, checked);
+            found.compare_memory(plan, checked);
         }
         if offline::was_restored_from(&*server.disk, &server.data, last) {
             let text =

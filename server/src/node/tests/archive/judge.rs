@@ -14,7 +14,7 @@ use super::scenario::{NEVER_COMMITTED, Scenario};
 use super::*;
 use crate::disk::RealDisk;
 use crate::offline::archive::{Before, Coverage, Later, PASS_INTERVAL, Span, choose_backup};
-use crate::offline::{Manifest, OfflineError, Replayed, check, check_and_judge, scheduled_backups};
+use crate::offline::{Manifest, OfflineError, Replayed, check, scheduled_backups};
 
 /// The numbers of times and of indexes that are asked for at the end of a run.
 const TIMES: usize = 60;
@@ -42,8 +42,7 @@ pub(super) struct Judge<'a> {
 fn promised_spans(directory: &Path) -> Vec<Span> {
     let mut coverage = Coverage::default();
     for backup in scheduled_backups(&RealDisk, directory).unwrap().iter().rev() {
-        coverage
-            .extend_back(check_and_judge(&RealDisk, backup, Index::MAX).unwrap().archive.unwrap_or_default());
+        coverage.extend_back(check(&RealDisk, backup).unwrap().archive.unwrap_or_default());
     }
     coverage.spans
 }

@@ -1,7 +1,7 @@
 //! Times after a step of the clock.
 
 use super::*;
-use crate::offline::check_and_judge;
+use crate::offline::check;
 
 const MONTH: u64 = 30 * 86_400;
 
@@ -69,7 +69,7 @@ fn newest(site: &Site) -> PathBuf {
 
 /// The times that `check` promises, in seconds after the start.
 fn promised(site: &Site) -> Vec<(u64, u64)> {
-    let spans = check_and_judge(&RealDisk, &newest(site), Index::MAX).unwrap().archive.unwrap().spans;
+    let spans = check(&RealDisk, &newest(site)).unwrap().archive.unwrap().spans;
     spans.iter().map(|span| (span.from_unix_seconds - START, span.to_unix_seconds - START)).collect()
 }
 
@@ -167,7 +167,7 @@ fn a_node_that_has_stopped_long_after_the_last_pass_was_not_cut_off() {
     site.clock.update(|time| time + 60);
     let mut copier = Copier::open(&RealDisk, &backup, &site.clock).unwrap();
     assert_eq!(copier.pass(&RealDisk, &site.data, &site.clock).unwrap(), Pass::NodeIsDown);
-    assert_eq!(check_and_judge(&RealDisk, &backup, Index::MAX).unwrap().doubt, None);
+    assert_eq!(check(&RealDisk, &backup).unwrap().doubt, None);
 }
 
 #[test]
