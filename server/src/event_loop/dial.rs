@@ -28,7 +28,7 @@ use std::time::Duration;
 use async_net::TcpStream;
 use futures_lite::future;
 use quorate_protocol::handshake::{Hello, HelloRefusal, ReplicaHello, Reply, Role};
-use quorate_protocol::{Incarnation, NodeId, REPLICA_VERSION, VERSION, limits, parse};
+use quorate_protocol::{Incarnation, NodeId, REPLICA_VERSION, VERSION, limits, parse, reason};
 use quorate_tls::TlsError;
 
 use super::EventLoop;
@@ -103,9 +103,24 @@ impl DialError {
         fault.unwrap_or(LinkFault::NotReached)
     }
 
+    /// The explanation with which the other node has reported a split brain.
+    fn split_brain(&self) -> Option<&str> {
+        let Self::Addresses(Failures(failures)) = self else { return None };
+        failures.iter().find_map(|(_, error)| match error {
+            AddressError::Refused(HelloRefusal::OtherSettings(why)) => reason::split_brain_explanation(why),
+            _ => None,
+        })
+    }
+
     /// The state of a link whose attempt to connect to `address` has ended with this error.
     pub(super) fn link_state(&self, address: &str) -> LinkState {
-        LinkState::Down { address: address.to_owned(), fault: self.fault(), why: self.to_string() }
+        let split_brain = self.split_brain().map(str::to_owned);
+        LinkState::Down {
+            address: address.to_owned(),
+            fault: self.fault(),
+            why: self.to_string(),
+            split_brain,
+        }
     }
 }
 

@@ -77,7 +77,8 @@ async fn use_until_lost(event_loop: &EventLoop, dialer: &mut PeerDialer, mut lin
             Ok(next) => next,
             Err(error) => {
                 let why = format!("the connection has ended: {error}");
-                event_loop.note_link(node, LinkState::Down { address, fault: LinkFault::NotReached, why });
+                let state = LinkState::Down { address, fault: LinkFault::NotReached, why, split_brain: None };
+                event_loop.note_link(node, state);
                 if !event_loop.node.borrow().may_be_raising_origin(node) {
                     tracing::warn!(%node, address = %remote, "lost the link to a node, connecting again: {error}");
                 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_protocol::health::{Problem, ProblemKind};
-use quorate_protocol::{Incarnation, Member, NodeId, NodeSet, reason};
+use quorate_protocol::{Incarnation, Member, NodeId, NodeSet};
 
 use super::versions::Versions;
 use crate::mutant::{Mutant, is_on};
@@ -22,7 +22,13 @@ pub(crate) enum LinkState {
     /// The member has answered at this `HOST:PORT`, with this data directory, and the connection is open.
     Up { address: String, incarnation: Incarnation },
     /// There is no connection to this `HOST:PORT`. `why` says the cause in words for an operator.
-    Down { address: String, fault: LinkFault, why: String },
+    Down {
+        address: String,
+        fault: LinkFault,
+        why: String,
+        /// The member's explanation, if it has refused this node because it belongs to another cluster now.
+        split_brain: Option<String>,
+    },
 }
 
 /// Why there is no connection to a member. A later variant says more than an earlier one.
@@ -155,6 +161,7 @@ impl Links {
                 fault: LinkFault::NotListening | LinkFault::NotReached,
                 address,
                 why,
+                ..
             }) => (
                 ProblemKind::NotReached,
                 format!("this node cannot connect to node {node} ({address}): {why}"),
@@ -170,8 +177,8 @@ impl Links {
     /// Says that one of the `others` has taken over from this cluster.
     pub(crate) fn split_brain(&self, others: NodeSet) -> Option<Problem> {
         others.iter().find_map(|node| match self.attempts.get(&node)? {
-            LinkState::Down { why, .. } => {
-                Some(Problem::new(ProblemKind::SplitBrain, [node], reason::split_brain_explanation(why)?))
+            LinkState::Down { split_brain, .. } => {
+                Some(Problem::new(ProblemKind::SplitBrain, [node], split_brain.as_deref()?))
             }
             LinkState::Up { .. } => None,
         })

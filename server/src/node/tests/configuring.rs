@@ -52,7 +52,9 @@ fn note_link(world: &mut World, from: u8, to: u8, address: &str, found: Result<(
     let address = address.to_owned();
     let state = match found {
         Ok(()) => LinkState::Up { address, incarnation: world.identity(to).incarnation },
-        Err(why) => LinkState::Down { address, fault: LinkFault::NotReached, why: why.into() },
+        Err(why) => {
+            LinkState::Down { address, fault: LinkFault::NotReached, why: why.into(), split_brain: None }
+        }
     };
     world.machine(from).node.note_link(node_id(to), Some(state));
     world.finish(from);

@@ -16,7 +16,7 @@ pub(super) fn cluster() -> (World, u8, [u8; 2]) {
 }
 
 fn fail_to_dial(world: &mut World, from: u8, to: u8, fault: LinkFault) {
-    let state = LinkState::Down { address: String::new(), fault, why: "the cause".into() };
+    let state = LinkState::Down { address: String::new(), fault, why: "the cause".into(), split_brain: None };
     world.machine(from).node.note_link(node_id(to), Some(state));
 }
 

@@ -11,7 +11,7 @@ use crate::node::{LinkFault, LinkState};
 fn dialed(world: &mut World, from: u8, to: u8, fault: Option<LinkFault>) {
     let (address, incarnation) = (String::new(), world.identity(to).incarnation);
     let state = match fault {
-        Some(fault) => LinkState::Down { address, fault, why: "the cause".into() },
+        Some(fault) => LinkState::Down { address, fault, why: "the cause".into(), split_brain: None },
         None => LinkState::Up { address, incarnation },
     };
     world.machine(from).node.note_link(node_id(to), Some(state));

@@ -22,7 +22,7 @@ fn wait(world: &mut World) {
 }
 
 fn down(fault: LinkFault) -> Option<LinkState> {
-    Some(LinkState::Down { address: String::new(), fault, why: String::new() })
+    Some(LinkState::Down { address: String::new(), fault, why: String::new(), split_brain: None })
 }
 
 #[test]

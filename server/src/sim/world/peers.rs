@@ -72,7 +72,12 @@ impl Clock for SimulatedClock {
 
 async fn keep_link<S: Scenario>(host: Host, to: NodeId, address: SocketAddr) {
     let down = |fault| {
-        let state = LinkState::Down { address: address.to_string(), fault, why: format!("{fault:?}") };
+        let state = LinkState::Down {
+            address: address.to_string(),
+            fault,
+            why: format!("{fault:?}"),
+            split_brain: None,
+        };
         with(|world: &mut World<S>| world.arrives(host, Arrived::Link(to, Some(state))));
     };
     let since = |moment| Duration::from_micros(now() - moment);
