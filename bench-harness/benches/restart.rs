@@ -14,7 +14,7 @@ use quorate_client::load::{self, KeyPrefix};
 use quorate_protocol::entry::{self, Payload};
 use quorate_protocol::extension;
 use quorate_protocol::request::{Mutation, Write};
-use quorate_protocol::{Durability, Incarnation, Index, Leadership, NodeId, Quorums};
+use quorate_protocol::{Incarnation, Index, Leadership, NodeId, Quorums};
 use quorate_server::checkpoint::{self, Block, CheckpointHeader, CheckpointWriter};
 use quorate_server::directory::DirectorySettings;
 use quorate_server::disk::{Disk, RealDisk};
@@ -56,13 +56,8 @@ impl Directory {
 
     fn open(&self) -> Opened {
         let node = NodeId::try_from(1).unwrap();
-        let settings = DirectorySettings {
-            cluster: "benchmark".into(),
-            node,
-            quorums: Quorums::new(1, 1).unwrap(),
-            leadership: Leadership::Configured(node),
-            durability: Durability::Fsync,
-        };
+        let mut settings = DirectorySettings::new("benchmark", node, Quorums::new(1, 1).unwrap());
+        settings.leadership = Leadership::Configured(node);
         let log = LogSettings::default();
         let mut node_settings = NodeSettings::new([node].into_iter().collect());
         node_settings.checkpoint_interval_bytes = CHECKPOINT_BYTES;

@@ -8,7 +8,7 @@ use quorate_protocol::extension;
 use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::request::{Operation, Request, SessionSequence};
 use quorate_protocol::response::{Outcome, Response};
-use quorate_protocol::{Durability, Incarnation, Index, Leadership, NodeId, Quorums, Term};
+use quorate_protocol::{Incarnation, Index, Leadership, NodeId, Quorums, Term};
 use quorate_server::checkpoint::{Block, BlockPace, CheckpointHeader};
 use quorate_server::directory::{DirectoryError, Identity};
 use quorate_server::disk::{Disk, RealDisk};
@@ -34,13 +34,8 @@ impl LoneNode {
     pub(crate) fn start() -> Self {
         let (directory, id) = (TempDir::new().unwrap(), NodeId::try_from(1).unwrap());
         let settings = NodeSettings::new([id].into_iter().collect());
-        let identity = DirectorySettings {
-            cluster: "lone".into(),
-            node: id,
-            quorums: Quorums::new(1, 1).unwrap(),
-            leadership: Leadership::Configured(id),
-            durability: Durability::Fsync,
-        };
+        let mut identity = DirectorySettings::new("lone", id, Quorums::new(1, 1).unwrap());
+        identity.leadership = Leadership::Configured(id);
         let (disk, log): (Arc<dyn Disk>, _) = (Arc::new(RealDisk), LogSettings::default());
         let opened = node::open(&disk, directory.path(), &identity, Incarnation(1), log, &settings, None);
         let node = Node::new(settings, opened.unwrap().state, Arc::default());

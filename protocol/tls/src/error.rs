@@ -4,6 +4,7 @@ use std::io;
 
 /// Why files cannot be used, or a connection cannot be encrypted.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum TlsError {
     /// The other side does not use TLS.
     #[error("the other side does not use TLS: use it on both sides, or on none")]

@@ -222,6 +222,7 @@ impl CheckpointInfo {
 
 /// The reason why a checkpoint was not written or not loaded.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum CheckpointError {
     /// A file operation failed, but no data is lost. If there was no space, another attempt may succeed
     /// later.

@@ -17,6 +17,7 @@ pub(super) const WRITE: &str = "write";
 
 /// The reason why a data directory cannot be used.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum DirectoryError {
     /// Another process uses the directory.
     #[error("{} is in use by {holder}: stop that process, or use another directory", path.display())]
@@ -166,6 +167,7 @@ pub enum DirectoryError {
 
 /// The kind of an error. It determines the program's exit code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub enum DirectoryErrorKind {
     /// The directory is intact, but this node must not use it. It may be in use, be a backup, or have been
     /// made by another program or with other settings.

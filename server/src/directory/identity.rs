@@ -70,6 +70,7 @@ const CLUSTER_ID_DOMAIN: &[u8] = b"quorate cluster 2\n";
 /// The settings with which a data directory is created. They cannot change once the node has met all replicas (R4),
 /// except that log entries change the number of replicas and the quorum of a cluster that has formed (R27).
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub struct DirectorySettings {
     /// The cluster's name, at most [`limits::CLUSTER_NAME_BYTES_MAX`] bytes.
     pub cluster: String,
@@ -82,6 +83,14 @@ pub struct DirectorySettings {
     /// Whether a write counts as durable only after fsync, or as soon as it is in the operating system's
     /// cache.
     pub durability: Durability,
+}
+
+impl DirectorySettings {
+    /// Settings with an elected leader, and the durability `fsync`.
+    pub fn new(cluster: impl Into<String>, node: NodeId, quorums: Quorums) -> Self {
+        let cluster = cluster.into();
+        Self { cluster, node, quorums, leadership: Leadership::Elected, durability: Durability::Fsync }
+    }
 }
 
 /// The identity of a data directory.

@@ -12,6 +12,7 @@ use crate::disk::{self, Disk, is_shortage};
 
 /// The reason why an operation of the log failed.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum LogError {
     /// The log's files are damaged in a way that no crash causes. Nothing was changed. The operator must
     /// restore the file, or start the node with an empty directory. Other replicas then send the data.

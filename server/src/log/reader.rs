@@ -29,6 +29,7 @@ pub struct LogReader {
 
 /// The reason why no entry is returned.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum ReadError {
     /// The log no longer contains the entry, because a checkpoint contains its effect.
     #[error("a checkpoint has replaced this entry in the log: read from entry {first} on")]

@@ -81,6 +81,7 @@ impl<'a> Event<'a> {
 
 /// Why a node must stop. The node leaves its files as they are.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum NodeError {
     /// The log cannot be written.
     #[error("the log cannot be written any more: {0}{advice}", advice = advice(.0))]

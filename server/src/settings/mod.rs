@@ -39,13 +39,8 @@ pub(crate) use memory::MemoryBound;
 /// placeholder.
 static DEFAULTS: LazyLock<ServerSettings> = LazyLock::new(|| {
     let node = NodeId::MAX;
-    let identity = DirectorySettings {
-        cluster: String::new(),
-        node,
-        quorums: Quorums::new(1, 1).expect("one of one is a quorum"),
-        leadership: Leadership::Elected,
-        durability: Durability::Fsync,
-    };
+    let identity =
+        DirectorySettings::new(String::new(), node, Quorums::new(1, 1).expect("one of one is a quorum"));
     ServerSettings::new(identity, NodeSet::from_iter([node]), PathBuf::new())
 });
 

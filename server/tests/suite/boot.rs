@@ -106,13 +106,9 @@ fn with_fsync_no_boot_is_noted() {
 /// soon as it has started.
 fn run(directory: &Path, boot: Option<BootId>) -> Result<(), ServerError> {
     let node = NodeId::try_from(1).unwrap();
-    let identity = DirectorySettings {
-        cluster: "boot".into(),
-        node,
-        quorums: Quorums::new(1, 1).unwrap(),
-        leadership: Leadership::Configured(node),
-        durability: Durability::Os,
-    };
+    let mut identity = DirectorySettings::new("boot", node, Quorums::new(1, 1).unwrap());
+    identity.leadership = Leadership::Configured(node);
+    identity.durability = Durability::Os;
     let mut settings = ServerSettings::new(identity, [node].into_iter().collect(), data(directory));
     settings.boot = boot;
     let listeners = settings.listen("127.0.0.1:0", None).unwrap();

@@ -76,13 +76,8 @@ impl Cluster {
     fn settings(&self, id: u8) -> ServerSettings {
         let node = |id| NodeId::try_from(id).unwrap();
         let ids = 1..=self.quorums.replicas();
-        let identity = DirectorySettings {
-            cluster: "faults".into(),
-            node: node(id),
-            quorums: self.quorums,
-            leadership: Leadership::Configured(node(1)),
-            durability: Durability::Fsync,
-        };
+        let mut identity = DirectorySettings::new("faults", node(id), self.quorums);
+        identity.leadership = Leadership::Configured(node(1));
         let mut settings = ServerSettings::new(identity, ids.clone().map(node).collect(), self.data(id));
         let others = ids.filter(|other| *other != id);
         settings.peers = others.map(|other| (node(other), self.addresses.peer(other).to_string())).collect();

@@ -14,7 +14,7 @@ use quorate_server::directory::{DataDirectory, Identity};
 use quorate_server::disk::RealDisk;
 use quorate_server::log::{Log, LogSettings};
 use quorate_server::store::Store;
-use quorate_server::{DirectorySettings, Durability, Leadership, Quorums};
+use quorate_server::{DirectorySettings, Quorums};
 use tempfile::{TempDir, tempdir};
 
 use crate::support::{PROGRAM, command, node};
@@ -64,13 +64,7 @@ struct Cluster {
 impl Cluster {
     fn create() -> Self {
         let directory = tempdir().unwrap();
-        let settings = DirectorySettings {
-            cluster: "quorate".into(),
-            node: node(1),
-            quorums: Quorums::new(1, 1).unwrap(),
-            leadership: Leadership::Elected,
-            durability: Durability::Fsync,
-        };
+        let settings = DirectorySettings::new("quorate", node(1), Quorums::new(1, 1).unwrap());
         let data = directory.path().join("data");
         drop(DataDirectory::open(&RealDisk, &data, &settings, Incarnation(1), None).unwrap());
         let log = LogSettings { segment_bytes: 64 << 10, ..LogSettings::default() };

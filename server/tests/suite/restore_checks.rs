@@ -16,7 +16,7 @@ use quorate_server::directory::{DataDirectory, Identity};
 use quorate_server::disk::RealDisk;
 use quorate_server::log::{Log, LogSettings};
 use quorate_server::store::Store;
-use quorate_server::{DirectorySettings, Durability, Leadership, Quorums};
+use quorate_server::{DirectorySettings, Quorums};
 use smol::block_on;
 use tempfile::{TempDir, tempdir};
 
@@ -61,13 +61,7 @@ struct Data {
 
 impl Data {
     fn create(directory: &TempDir, name: &str, incarnation: u64) -> Self {
-        let settings = DirectorySettings {
-            cluster: "quorate".into(),
-            node: node(1),
-            quorums: Quorums::new(1, 1).unwrap(),
-            leadership: Leadership::Elected,
-            durability: Durability::Fsync,
-        };
+        let settings = DirectorySettings::new("quorate", node(1), Quorums::new(1, 1).unwrap());
         let path = directory.path().join(name);
         drop(DataDirectory::open(&RealDisk, &path, &settings, Incarnation(incarnation), None).unwrap());
         let log = LogSettings { segment_bytes: 64 << 10, ..LogSettings::default() };

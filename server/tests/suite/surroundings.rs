@@ -8,10 +8,9 @@ use std::path::Path;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
 
 use crate::support::{Addresses, PROGRAM, Server, client, command, wait_for};
-use quorate_protocol::{Durability, Leadership, NodeId, Quorums};
+use quorate_protocol::{NodeId, Quorums};
 use quorate_server::directory::DirectorySettings;
 use quorate_server::disk::{Disk, RealDisk};
 use quorate_server::machine::Mount;
@@ -60,13 +59,11 @@ impl Drop for Replica {
 /// The settings of one of `replicas` replicas, all of which must hold a write.
 fn settings(id: u8, replicas: u8, clients: SocketAddr, directory: &Path) -> ServerSettings {
     let nodes = (1..=replicas).map(|id| NodeId::try_from(id).unwrap());
-    let identity = DirectorySettings {
-        cluster: "surroundings".into(),
-        node: NodeId::try_from(id).unwrap(),
-        quorums: Quorums::new(replicas, replicas).unwrap(),
-        leadership: Leadership::Elected,
-        durability: Durability::Fsync,
-    };
+    let identity = DirectorySettings::new(
+        "surroundings",
+        NodeId::try_from(id).unwrap(),
+        Quorums::new(replicas, replicas).unwrap(),
+    );
     let mut settings = ServerSettings::new(identity, nodes.collect(), directory.join(format!("node-{id}")));
     settings.segment_bytes = 1 << 20;
     settings.node.advertise = clients.to_string();

@@ -9,6 +9,7 @@ use crate::log::{LogError, ReadError};
 
 /// Why a data directory cannot be used.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum RecoveryError {
     /// The lock, the identity or the vote cannot be used.
     #[error(transparent)]
