@@ -251,8 +251,8 @@
 //!   the calls in flight. Use a [condition](Conditional) where that matters.
 //! - Keys expire by the leader's clock, so they expire early if it jumps forward. Session and local reads may see
 //!   a key shortly after its time.
-//! - Expiry, counters, updates, locks and most conditions fail with [`Refusal::Unsupported`] until all members of
-//!   the cluster run release 0.1.2 or newer.
+//! - The nodes must run release 0.1.7 or newer. An older one refuses some calls with
+//!   [`Refusal::Unsupported`].
 //! - A client belongs to the first cluster that it connects to. If another cluster takes over the same
 //!   addresses, for example one restored from a backup, the client refuses it, because its session and tokens
 //!   mean nothing there. Create a new client.
@@ -260,8 +260,8 @@
 //!   parent. A program that forks, such as a daemon, must create its clients after the fork and none before.
 //!   Otherwise no call in the child ever ends, not even on clients that the child created.
 //! - A watch reports what its replica has applied. If that replica stops applying entries, for example
-//!   because it is cut off from the leader, the watch reports nothing new for about a second, or up to half a minute
-//!   at a node before release 0.1.4. Then it continues at another replica.
+//!   because it is cut off from the leader, the watch reports nothing new for about a second. Then it
+//!   continues at another replica.
 //! - Without [`Builder::tls`] nothing is encrypted. Use Quorate like that only in networks that you trust. A
 //!   client then sends its [token](Builder::token) only to servers on the same machine.
 //!

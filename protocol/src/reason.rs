@@ -7,8 +7,6 @@
 //! Only the beginning of a refusal counts. No refusal begins with a key, a name or a prefix, so these cannot fake a
 //! reason.
 
-use std::num::NonZeroUsize;
-
 use crate::handshake::HelloRefusal;
 use crate::health::Problem;
 use crate::response::{Obstacle, Refusal};
@@ -62,7 +60,7 @@ pub enum Reason {
 }
 
 /// How the messages of refusals begin, as patterns for [`after`].
-const PHRASES: [(&str, Reason); 13] = [
+const PHRASES: [(&str, Reason); 12] = [
     ("moved: ", Reason::Moved),
     ("across slots: ", Reason::AcrossSlots),
     ("this cluster takes only clients ", Reason::Unauthenticated),
@@ -75,7 +73,6 @@ const PHRASES: [(&str, Reason); 13] = [
     ("the values have * bytes, and one read returns at most ", Reason::TooLarge),
     ("one write can change the deadlines of at most ", Reason::TooLarge),
     ("a connection can have * watches", Reason::TooManyWatches),
-    ("a connection has up to * watches", Reason::TooManyWatches), // Release 0.1.0.
 ];
 
 /// The reason with which the message of a refusal begins.
@@ -126,16 +123,11 @@ impl Refusal {
         self.reason() == Reason::AcrossSlots
     }
 
-    /// Whether this is the refusal [`unknown_operation`], perhaps in the words of release 0.1.0.
+    /// Whether this is the refusal [`unknown_operation`], perhaps in the words of release 0.1.0. A client then
+    /// says that the node has to be upgraded.
     pub fn is_unknown_operation(&self) -> bool {
         let phrases = ["it does not know this operation", "this node does not know the operation"];
         matches!(self, Self::Unsupported(why) if phrases.iter().any(|phrase| why.starts_with(phrase)))
-    }
-
-    /// The limit, if this is the refusal [`too_many_watches`].
-    pub fn watches_max(&self) -> Option<NonZeroUsize> {
-        let (Self::Overloaded(why), Reason::TooManyWatches) = (self, self.reason()) else { return None };
-        why.split(' ').find_map(|word| word.parse().ok())
     }
 }
 

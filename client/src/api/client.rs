@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_lite::future::zip;
 use quorate_protocol::health::Health;
 use quorate_protocol::request::{self, Operation, Token};
-use quorate_protocol::response::{Refusal, Role};
+use quorate_protocol::response::Role;
 use quorate_protocol::shard::{mark, shard_of};
 use quorate_protocol::vitals::Timings;
 use quorate_protocol::{ClusterId, ConfigurationChange, Members, NodeId, Term, extension};
@@ -27,10 +27,6 @@ use crate::{Consistency, Error, ErrorKind, KeyRange, NodeStatus, Reason, Session
 /// The longest time for ending the session when a client is closed. A session that cannot be ended expires
 /// later.
 const END_SESSION_MAX: Duration = Duration::from_secs(5);
-
-/// The message of the error if a server does not know a request.
-const NEEDS_NEWER_SERVER: &str =
-    "it runs an older release, which does not know this request: upgrade it first";
 
 /// A handle to a cluster. It is cheap to clone: all clones share one session, and one pipelined connection to
 /// each replica.
@@ -182,10 +178,7 @@ impl Client {
         if self.handle.shared.settings.is_discovery_enabled
             && let Some(follower) = self.go_between(open_call.deadline).await?
         {
-            match follower.transfer(open_call.deadline, extension::Operation::HandOver { to }).await {
-                Err(Error::Refused(Refusal::Unsupported(_))) => {}
-                ended => return ended,
-            }
+            return follower.transfer(open_call.deadline, extension::Operation::HandOver { to }).await;
         }
         self.transfer(open_call.deadline, Operation::HandOver { to }).await
     }
@@ -223,9 +216,6 @@ impl Client {
 
     /// Returns the members of the cluster and its quorum, as the leader knows them, or another node while no
     /// leader is known.
-    ///
-    /// Fails with [`Refusal::Unsupported`] if the node runs an older release, which does not know this
-    /// request.
     pub async fn members(&self) -> Result<Members, Error> {
         match self.ask_leader(Operation::Members).await? {
             Reply::Members(members) => Ok(*members),
@@ -237,9 +227,6 @@ impl Client {
     /// soon. Or the data directory may be in memory, so that a power cut deletes writes that were
     /// acknowledged as durable. The leader answers, or another node while no leader is known. To ask a
     /// certain node, see [`status`](Self::status).
-    ///
-    /// Fails with [`Refusal::Unsupported`] if the node runs an older release, which does not know this
-    /// request.
     pub async fn warnings(&self) -> Result<Vec<String>, Error> {
         match self.ask_leader(Operation::Warnings).await? {
             Reply::Warnings(warnings) => Ok(warnings.lines().map(str::to_owned).collect()),
@@ -249,8 +236,6 @@ impl Client {
 
     /// Returns what keeps a node from being well: which members it cannot reach or is refused by, and what it
     /// refuses itself. The same node answers as for [`warnings`](Self::warnings).
-    ///
-    /// Fails with [`Refusal::Unsupported`] if the node runs a release before 0.1.2.
     pub async fn health(&self) -> Result<Health, Error> {
         match self.ask_leader(extension::Operation::Health).await? {
             Reply::Health(health) => Ok(*health),
@@ -260,8 +245,6 @@ impl Client {
 
     /// Returns a node's rank, and the recent times of its disk, links and writes. The same node answers as for
     /// [`warnings`](Self::warnings).
-    ///
-    /// Fails with [`Refusal::Unsupported`] if the node runs a release before 0.1.4.
     pub async fn timings(&self) -> Result<Timings, Error> {
         match self.ask_leader(extension::Operation::Timings).await? {
             Reply::Timings(timings) => Ok(*timings),
@@ -281,8 +264,8 @@ impl Client {
     /// it a learner, and then [promote](ConfigurationChange::Promote) it. A quorum that was a majority
     /// stays one when a member is promoted or removed, unless the change [names
     /// another](ConfigurationChange::PromoteWithQuorum). The leader cannot be removed: [hand
-    /// over](Self::hand_over) first. Fails with [`Refusal::Unsupported`] if the leader runs an older release,
-    /// which does not know this request.
+    /// over](Self::hand_over) first. A leader of release 0.1.7 refuses a change that names a quorum as
+    /// [`Unsupported`](crate::Refusal::Unsupported).
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -295,8 +278,7 @@ impl Client {
     /// ```
     pub async fn configure(&self, change: ConfigurationChange) -> Result<Members, Error> {
         let open_call = self.handle.shared.calls.enter(self.deadline)?;
-        let changed = self.call(open_call.deadline, Policy::Idempotent, Operation::Configure(change)).await;
-        match changed.map_err(of_older_server)? {
+        match self.call(open_call.deadline, Policy::Idempotent, Operation::Configure(change)).await? {
             Reply::Members(members) => Ok(*members),
             _ => Err(Error::bad_answer_to_write(None)),
         }
@@ -388,11 +370,10 @@ impl Client {
     pub(super) async fn ask_leader(&self, operation: impl Outgoing + Clone) -> Result<Reply, Error> {
         let open_call = self.handle.shared.calls.enter(self.deadline)?;
         let ask = |deadline| self.ask(deadline, operation.clone());
-        let reply = match self.handle.shared.settings.is_discovery_enabled {
+        match self.handle.shared.settings.is_discovery_enabled {
             true => self.until_leader(open_call.deadline, false, ask).await.1,
             false => ask(open_call.deadline).await,
-        };
-        reply.map_err(of_older_server)
+        }
     }
 
     async fn leader_status(&self, deadline: Deadline, histograms: bool) -> Result<NodeStatus, Error> {
@@ -443,16 +424,5 @@ impl Client {
         shared.settings.is_discovery_enabled
             && self.ask(deadline.refreshed(), read).await.is_ok()
             && !Arc::ptr_eq(link, &shared.leader_link())
-    }
-}
-
-/// If `error` says that the server does not know the request, replaces its message by one that says that the
-/// server needs a newer release.
-pub(super) fn of_older_server(error: Error) -> Error {
-    match error {
-        Error::Refused(Refusal::Unsupported(_)) => {
-            Error::Refused(Refusal::Unsupported(NEEDS_NEWER_SERVER.into()))
-        }
-        error => error,
     }
 }

@@ -6,7 +6,7 @@ use super::Data;
 use super::first_entries::{FirstEntries, FirstEntry};
 use super::steps::{Action, Step, Steps};
 use super::update::write_batches;
-use crate::{Client, Condition, Consistency, Error, ErrorKind, KeyRange, Refusal, Written};
+use crate::{Client, Condition, Consistency, Error, ErrorKind, KeyRange, Written};
 
 /// The most keys that one batch of [`Client::delete_range`] removes. A page of a scan is such a batch.
 const DELETES_MAX: usize = 1000;
@@ -82,13 +82,7 @@ impl<'a> Deletion<'a> {
     async fn visit_pages(&self, range: KeyRange, tell: Option<impl Fn(FirstEntry)>) -> Result<u64, Error> {
         let keys = || self.client.scan(range.clone()).keys_only().consistency(Consistency::Linearizable);
         // Without an end, writers of ascending keys could keep the call busy for ever.
-        let last = match keys().reverse().items_per_page(1).next().await {
-            // Releases before 0.1.2 scan only forwards.
-            Some(Err(Error::Refused(Refusal::Unsupported(_)))) => {
-                futures_lite::StreamExt::try_fold(&mut keys(), None, |_, item| Ok(Some(item))).await?
-            }
-            last => last.transpose()?,
-        };
+        let last = keys().reverse().items_per_page(1).next().await.transpose()?;
         let Some(last) = last else { return Ok(0) };
         let is_within = |key: &[u8]| *key <= *last.key;
         let mut scan = keys().items_per_page(DELETES_MAX);

@@ -14,7 +14,6 @@ pub use super::address::{all_checked as checked_addresses, checked as checked_ad
 pub use super::choice::{
     Heritage, demand_users, has_chosen_users, has_outside_addresses, is_replaced, is_same_cluster, with_token,
 };
-use super::client::of_older_server;
 pub use super::deletion::Deletion;
 pub use super::first_entries::FirstEntry;
 pub use super::regions::{Change as RegionsChange, clusters_at, no_region};
@@ -80,7 +79,7 @@ pub async fn quorum_of(client: &Client, shard: ShardId) -> Result<u8, Error> {
     Ok(status.view().quorums.quorum())
 }
 
-/// The release of the node that answers [`Client::status`]. Nodes before 0.1.6 refuse this as unsupported.
+/// The release of the node that answers [`Client::status`].
 pub async fn release(client: &Client) -> Result<String, Error> {
     match client.ask_leader(Operation::Release).await? {
         Reply::Release(release) => Ok(release.into()),
@@ -105,7 +104,7 @@ pub async fn check_user(client: &Client, shard: ShardId) -> Result<(), Error> {
     let read = Operation::GetMany { consistency: Consistency::Linearizable, keys, values: false };
     let shared = client.handle.routing.at(shard);
     let mut call = Call::new(&shared, Deadline::after(client.deadline), Policy::Harmless(Target::Leader));
-    call.run(&read).await.map(drop).map_err(of_older_server)
+    call.run(&read).await.map(drop)
 }
 
 /// Waits until no session is being opened in any shard.

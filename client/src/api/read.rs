@@ -9,7 +9,7 @@ use quorate_protocol::request::{self, Operation, Token, check_key};
 use quorate_protocol::shard::{Slots, slot_of};
 use quorate_protocol::{extension, limits};
 
-use super::client::{Core, of_older_server};
+use super::client::Core;
 use super::usual::{Begun, Parameters, UsualCall};
 use super::{CallFuture, Data};
 use crate::cluster::call::{Call, FirstTry, Policy, Target};
@@ -100,7 +100,7 @@ pub(super) async fn read_at<O: Outgoing>(
     let mut call = Call::new(shared, deadline, Policy::Harmless(to));
     let reply = call.run(&operation(consistency)).await;
     trace::call_ended(shared, to, reply.as_ref().err());
-    let reply = reply.map_err(of_older_server)?;
+    let reply = reply?;
     reply.token().into_iter().for_each(|token| shared.sessions.note_seen(token.0));
     Ok(reply)
 }

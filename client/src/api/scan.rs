@@ -18,7 +18,7 @@ use crate::cluster::deadline::Deadline;
 use crate::cluster::shared::Shared;
 use crate::model::reply::Reply;
 use crate::shards::{Merged, ShardPage, items_per_shard, merge};
-use crate::{Client, Consistency, Entry, EntryPage, Error, KeyRange, KeyValue, Page, Refusal, SessionToken};
+use crate::{Client, Consistency, Entry, EntryPage, Error, KeyRange, KeyValue, Page, SessionToken};
 
 /// The default number of items per page.
 pub(super) const ITEMS_PER_PAGE: usize = 1000;
@@ -246,14 +246,9 @@ impl Parameters {
                     |consistency| ScanSlots { consistency, range, items_max, reverse, values, slots };
                 read_at(shared, consistency, deadline, operation).await
             }
+            // The items of a plain page are smaller, as they have no expiry and no kind.
             None if !reverse && values && !details => read_at(shared, consistency, deadline, plain).await,
-            None => match read_at(shared, consistency, deadline, extended).await {
-                // An older node has only plain keys, so its scan says all that there is to say.
-                Err(Error::Refused(Refusal::Unsupported(_))) if !reverse => {
-                    read_at(shared, consistency, deadline.refreshed(), plain).await
-                }
-                reply => reply,
-            },
+            None => read_at(shared, consistency, deadline, extended).await,
         };
         let (last, EntryPage { token, mut entries, .. }) = match reply? {
             Reply::Page(page) => {

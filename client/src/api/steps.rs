@@ -1,7 +1,7 @@
 //! What a write does, as data that may own its keys and values, and how it is sent.
 //!
-//! Whatever the operations of the first release can say is sent as such an operation. Older nodes know no other,
-//! and the first write that is sent as steps shuts them out of the cluster.
+//! A write that plain mutations can express is sent as those. They are smaller than steps, and a leader
+//! takes them without waiting for the comparison of clocks.
 
 use std::slice;
 
@@ -153,7 +153,7 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// The write in the form that all releases know; none if that form cannot say it.
+    /// The write as plain mutations; none if they cannot express it.
     #[inline]
     fn as_mutations(&self) -> Option<Write<'_>> {
         match self {
@@ -209,17 +209,14 @@ impl Step<'_> {
 pub(super) struct WriteTry<'a> {
     pub(super) options: WriteOptions,
     pub(super) steps: &'a Steps<'a>,
-    /// Whether to use a form that older releases know. It is the same write, so it keeps its number in the session.
-    pub(super) is_for_older: bool,
 }
 
 impl Outgoing for WriteTry<'_> {
     #[inline]
     fn encode(&self, id: u64, deadline_ms: u32, out: &mut Vec<u8>) {
         let options = self.options;
-        // Steps are sent only if needed, because the first ones in a log rule out a downgrade.
         let operation = match (self.steps, self.steps.as_mutations()) {
-            (Steps::OfShard(_), write) if !self.is_for_older => extension::Operation::WriteSlots {
+            (Steps::OfShard(_), write) => extension::Operation::WriteSlots {
                 options,
                 write: write.map_or_else(|| self.steps.as_steps(), Into::into),
             },

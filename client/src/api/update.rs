@@ -8,7 +8,7 @@ use quorate_protocol::shard::slot_of;
 use super::Data;
 use crate::runtime::{self, Timer};
 use crate::shards::{HOME, join_all};
-use crate::{Client, Condition, Consistency, Error, Refusal, Value, WriteCall, Written};
+use crate::{Client, Condition, Consistency, Error, Value, WriteCall, Written};
 
 /// How long an update gives way to others, or half of its deadline if that is less.
 const PATIENCE_MAX: Duration = Duration::from_secs(1);
@@ -128,12 +128,7 @@ pub async fn write_batches<'a, T>(
 ) -> Result<Vec<Written>, Error> {
     if !client.is_sharded() && !items.is_empty() {
         // An ordinary batch would count as a reason not to shard the cluster.
-        let all = || client.batch_of(items.iter().map(&write));
-        let written = match all().into_parameters().run_in_shard(HOME).await {
-            Err(Error::Refused(Refusal::Unsupported(_))) => all().await,
-            written => written,
-        };
-        match written {
+        match client.batch_of(items.iter().map(&write)).into_parameters().run_in_shard(HOME).await {
             Err(error) if error.is_moved() || error.is_across_slots() => {}
             written => return Ok(vec![written?]),
         }
@@ -145,9 +140,7 @@ pub async fn write_batches<'a, T>(
     let in_shard = |(shard, items): (_, Vec<_>)| async move {
         if let Some(shard) = shard {
             match batch(&items).into_parameters().run_in_shard(shard).await {
-                // The map is out of date, or the shard runs an older release.
-                Err(error)
-                    if error.is_moved() || matches!(error, Error::Refused(Refusal::Unsupported(_))) => {}
+                Err(error) if error.is_moved() => {} // The map is out of date.
                 written => return vec![written],
             }
         }

@@ -13,7 +13,7 @@ use quorate_protocol::response::{Receipt, WriteResult};
 use quorate_protocol::shard::{ShardId, Slot, slot_of};
 use smol::channel::Sender;
 
-use super::client::{Core, of_older_server};
+use super::client::Core;
 use super::steps::{Action, Step, Steps, WriteTry};
 use super::usual::{Begun, Parameters, UsualCall};
 use super::{CallFuture, Data, expiry};
@@ -303,11 +303,9 @@ impl WriteParameters<'_> {
                 Call::new(shared, deadline, policy)
             }
         };
-        let reply = call
-            .write(&|session, is_for_older| WriteTry { is_for_older, ..self.operation(false, session) })
-            .await;
+        let reply = call.write(&|session| self.operation(false, session)).await;
         trace::call_ended(shared, Target::Leader, reply.as_ref().err());
-        reply.map_err(explained)
+        reply
     }
 
     /// Asks for the shard map, and returns the shard that probably has the write's key.
@@ -316,7 +314,7 @@ impl WriteParameters<'_> {
         let router = &self.core.routing.router;
         match router.learn_from_home(self.deadline).await {
             Err(error) if error.kind() != ErrorKind::Refused => Err(error),
-            // A node that refuses is too old for shards, or will refuse the write, too.
+            // A node that refuses will refuse the write, too.
             _ => Ok(router.owner(self.slot())),
         }
     }
@@ -348,25 +346,13 @@ impl WriteParameters<'_> {
     }
 
     fn operation(&self, progress: bool, session: Option<SessionSequence>) -> WriteTry<'_> {
-        WriteTry {
-            options: WriteOptions { acks: self.acks, progress, session },
-            steps: &self.steps,
-            is_for_older: false,
-        }
+        WriteTry { options: WriteOptions { acks: self.acks, progress, session }, steps: &self.steps }
     }
 }
 
 #[inline]
 fn term(reply: &Reply) -> Term {
     reply.receipt().map_or(0, |(receipt, _)| receipt.term)
-}
-
-/// Older nodes refuse steps with words that do not say what to do. A newer leader's own words do, so they stay.
-pub(super) fn explained(error: Error) -> Error {
-    match &error {
-        Error::Refused(refusal) if refusal.is_unknown_operation() => of_older_server(error),
-        _ => error,
-    }
 }
 
 /// The receipts of a write, one for each further replica that holds it durably: a [`Stream`].

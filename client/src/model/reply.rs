@@ -349,6 +349,11 @@ impl Answer {
             Outcome::HandedOver { term } => Reply::HandedOver(term),
             Outcome::Members(members) => Reply::Members(members),
             Outcome::Warnings(warnings) => Reply::Warnings(warnings.to_owned()),
+            // The node's own words do not say what to do.
+            Outcome::Refused(refusal) if refusal.is_unknown_operation() => {
+                let why = "it runs an older release, which does not know this request: upgrade it first";
+                return Self::Refused(Refusal::Unsupported(why.into()));
+            }
             Outcome::Refused(refusal) => return Self::Refused(refusal),
             Outcome::Unknown { index, copies } => return Self::Uncommitted(Appended { index, copies }),
         })

@@ -36,7 +36,6 @@ use std::time::{Duration, Instant};
 
 use futures_lite::FutureExt;
 use quorate_protocol::region::{Answer, Micros, Outcome, Report, Request, Step, Survey};
-use quorate_protocol::response::Refusal;
 
 use crate::model::error::Error;
 use crate::shards::Boxed;
@@ -82,12 +81,11 @@ pub async fn report(network: &dyn Network, at: ClusterIndex, within: Duration) -
     }
 }
 
-/// Asks a cluster for its state as a region, and for its problems. Release 0.1.2 reports no problems.
+/// Asks a cluster for its state as a region, and for its problems.
 pub async fn survey(network: &dyn Network, at: ClusterIndex, within: Duration) -> Result<Survey, Error> {
-    match network.ask(at, Request::Survey, within).await {
-        Ok(Answer::Survey(survey)) => Ok(survey),
-        Err(Error::Refused(Refusal::Unsupported(_))) => report(network, at, within).await.map(Survey::new),
-        answer => answer.and(Err(Error::BadAnswer)),
+    match network.ask(at, Request::Survey, within).await? {
+        Answer::Survey(survey) => Ok(survey),
+        _ => Err(Error::BadAnswer),
     }
 }
 

@@ -1,14 +1,12 @@
 //! Refuses new regions that have no memory for the shared keys and their stamps.
 
-use quorate_protocol::reason::Reason;
 use quorate_protocol::region::{Answer, Report, Request, Size, Stage};
 
 use super::replicator::PATIENCE;
 use super::{ClusterIndex, Network, Plan, state};
 use crate::model::error::Error;
 
-/// Fails if a new region lacks the memory for the shared keys. `reports` are those of the plan's clusters. A cluster of
-/// release 0.1.2 cannot be checked, and passes.
+/// Fails if a new region lacks the memory for the shared keys. `reports` are those of the plan's clusters.
 pub(crate) async fn check(
     network: &dyn Network,
     plan: &Plan,
@@ -23,17 +21,11 @@ pub(crate) async fn check(
         .iter()
         .position(|report| state(report).is_some_and(|state| state.stage == Stage::Serving))
         .unwrap_or(0);
-    let unless_old = |error: Error, at| match error.reason() {
-        Reason::Unsupported => Ok(()),
-        _ => Err(error.of_region(plan.name(at))),
-    };
-    let (copy, stamps) = match measure(network, source, prefix).await {
-        Ok(sizes) => sizes,
-        Err(error) => return unless_old(error, source),
-    };
+    let (copy, stamps) =
+        measure(network, source, prefix).await.map_err(|error| error.of_region(plan.name(source)))?;
     for at in new {
         let size = if at == source { stamps } else { copy };
-        check_room(network, at, size).await.or_else(|error| unless_old(error, at))?;
+        check_room(network, at, size).await.map_err(|error| error.of_region(plan.name(at)))?;
     }
     Ok(())
 }

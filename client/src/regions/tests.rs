@@ -7,7 +7,7 @@ use futures_lite::future::{block_on, poll_once, yield_now};
 use quorate_protocol::ClusterId;
 use quorate_protocol::extension::ValueKind;
 use quorate_protocol::region::{
-    Content, End, Occupant, Page, Peer, Roster, Stage, Stamp, State, Version, View,
+    Content, End, Occupant, Page, Parcel, Peer, Position, Roster, Stage, Stamp, State, Version, View,
 };
 
 use super::*;
@@ -17,11 +17,11 @@ struct Scripted<F>(Mutex<F>);
 
 impl<F: FnMut(ClusterIndex, Request) -> Option<Answer> + Send> Network for Scripted<F> {
     fn ask(&self, to: ClusterIndex, request: Request, _: Duration) -> Boxed<'_, Result<Answer, Error>> {
-        // They are of release 0.1.2.
-        if matches!(request, Request::Survey | Request::Step(Step::Upgrade)) {
-            return Box::pin(async { Err(Error::Refused(Refusal::Unsupported(String::new()))) });
-        }
-        match self.0.lock().unwrap()(to, request) {
+        let answer = match request {
+            Request::Time => Some(Answer::Time(0)),
+            request => self.0.lock().unwrap()(to, request),
+        };
+        match answer {
             Some(answer) => Box::pin(async { Ok(answer) }),
             None => Box::pin(pending()),
         }
@@ -50,12 +50,30 @@ fn occupant(at: ClusterIndex) -> Occupant {
     Occupant { seat: at as u8, turn: 1 }
 }
 
-fn reported(at: ClusterIndex, roster: Roster, peer: Peer) -> Answer {
+fn reported(at: ClusterIndex, roster: Roster, peer: Peer) -> Report {
     let own = occupant(at);
     let stage = Stage::Serving;
     let peers = [peer; 8];
     let state = State { roster, own, stage, last: 0, tombstones: 0, conflicts: 0, peers };
-    Answer::Report(Report { cluster: ClusterId([0; 16]), now: 0, state: Some(state) })
+    Report { cluster: ClusterId([0; 16]), now: 0, state: Some(state) }
+}
+
+/// The answer of an upgraded region to a question about its state.
+fn told(request: Request, report: Report) -> Answer {
+    if !matches!(request, Request::Survey) {
+        return Answer::Report(report);
+    }
+    let mut survey = Survey::new(report);
+    survey.is_upgraded = true;
+    Answer::Survey(survey)
+}
+
+/// An empty parcel that has reached the last change of its sender.
+fn last_parcel(from: ClusterIndex, to: Occupant, after: Position) -> Answer {
+    let from = occupant(from);
+    let end = Some(End { merged: 0, floor: Stamp::default() });
+    let page = Page { roster: None, from, to, after, through: after + 1, versions: Vec::new(), end };
+    Answer::Parcel(Parcel::new(page, 0))
 }
 
 #[test]
@@ -83,24 +101,16 @@ fn a_read_returns_no_value_whose_delete_a_late_member_has_forgotten() {
 fn a_copy_ends_although_another_replicator_is_always_ahead() {
     let mut pages = 0;
     let regions = Scripted(Mutex::new(|at, request| match request {
-        Request::Read { to, after, .. } => {
-            let (from, end) = (occupant(0), Some(End { merged: 0, floor: Stamp::default() }));
-            Some(Answer::Page(Page {
-                roster: None,
-                from,
-                to,
-                after,
-                through: after + 1,
-                versions: Vec::new(),
-                end,
-            }))
-        }
-        Request::Step(Step::Merge(page)) => {
+        Request::Fetch { to, after, .. } => Some(last_parcel(0, to, after)),
+        Request::Deliver { parcel, .. } => {
             pages += 1;
             assert!(pages < 100, "the copy does not end");
-            Some(Answer::Stepped { outcome: Outcome::Merged(page.through + 1), view: None })
+            Some(Answer::Stepped { outcome: Outcome::Merged(parcel.page.through + 1), view: None })
         }
-        _ => Some(reported(at, roster(), Peer { caught_up_at: (pages > 2).then_some(1), ..Peer::default() })),
+        request => Some(told(
+            request,
+            reported(at, roster(), Peer { caught_up_at: (pages > 2).then_some(1), ..Peer::default() }),
+        )),
     }));
     block_on(replicate(&regions, (0, 1), Until::CaughtUp, &|_| {})).unwrap();
     assert!(pages > 2, "the receiver has not had a last page before");
@@ -115,23 +125,17 @@ fn a_copy_is_retried_only_if_its_receiver_lacks_memory_or_holds_values_back() {
     ] {
         let mut tries = 0;
         let regions = Scripted(Mutex::new(|at: ClusterIndex, request: Request| match request {
-            Request::Read { to, after, .. } => Some(Answer::Page(Page {
-                roster: None,
-                from: occupant(at),
-                to,
-                after,
-                through: after + 1,
-                versions: Vec::new(),
-                end: Some(End { merged: 0, floor: Stamp::default() }),
-            })),
-            Request::Step(Step::Merge(_)) if at == 1 => {
+            Request::Fetch { to, after, .. } => Some(last_parcel(at, to, after)),
+            Request::Deliver { .. } if at == 1 => {
                 tries += 1;
                 Some(Answer::Stepped { outcome: merge_outcome, view: None })
             }
-            Request::Step(Step::Merge(page)) => {
-                Some(Answer::Stepped { outcome: Outcome::Merged(page.through), view: None })
+            Request::Deliver { parcel, .. } => {
+                Some(Answer::Stepped { outcome: Outcome::Merged(parcel.page.through), view: None })
             }
-            _ => Some(reported(at, roster(), Peer::default())),
+            request => {
+                Some(told(request, reported(at, roster(), Peer { caught_up_at: Some(1), ..Peer::default() })))
+            }
         }));
         let clusters = vec![("eu".to_owned(), Vec::new()), ("us".to_owned(), Vec::new())];
         let plan = Plan { clusters, copying: vec![1], ..Plan::default() };
@@ -143,12 +147,12 @@ fn a_copy_is_retried_only_if_its_receiver_lacks_memory_or_holds_values_back() {
 
 #[test]
 fn the_replicator_of_a_region_that_the_others_have_removed_says_so() {
-    let regions = Scripted(Mutex::new(|at, _| {
+    let regions = Scripted(Mutex::new(|at, request| {
         let mut roster = roster();
         if at == 1 {
             roster.remove(occupant(0));
         }
-        Some(reported(at, roster, Peer::default()))
+        Some(told(request, reported(at, roster, Peer::default())))
     }));
     let error = block_on(replicate(&regions, (0, 1), Until::Dropped, &|_| {})).unwrap_err();
     assert!(error.to_string().contains("have removed this region"), "{error}");
@@ -223,7 +227,7 @@ fn clusters_whose_clocks_differ_are_refused_before_any_step() {
     let clusters = Scripted(Mutex::new(|at: ClusterIndex, request: Request| {
         let report = Report { cluster: ClusterId([at as u8; 16]), now: at as u64 * 3_600_000, state: None };
         Some(match request {
-            Request::Report | Request::Check(_) => Answer::Report(report),
+            Request::Report | Request::Survey | Request::Check(_) => told(request, report),
             other => panic!("{other:?}"),
         })
     }));
@@ -242,10 +246,10 @@ impl Network for OneDown {
         (0..2).for_each(|id| _ = roster.add(ClusterId([id; 16]), &id.to_string(), &[]));
         Box::pin(async move {
             match (to, request, reported(0, roster, Peer { caught_up_at: Some(7), ..Peer::default() })) {
-                (0, Request::Survey, Answer::Report(report)) => {
+                (0, Request::Survey, report) => {
                     Ok(Answer::Survey(Survey::new(Report { now: 1007, ..report })))
                 }
-                (0, _, report) => Ok(report),
+                (0, _, report) => Ok(Answer::Report(report)),
                 _ => {
                     self.pause(within).await;
                     Err(Error::Deadline)
@@ -303,7 +307,7 @@ fn a_member_whose_clock_is_far_ahead_counts_only_if_too_few_others_answer() {
 
 #[test]
 fn an_addition_advises_force_for_a_region_in_whose_place_another_cluster_answers() {
-    let Answer::Report(report) = reported(0, roster(), Peer::default()) else { unreachable!() };
+    let report = reported(0, roster(), Peer::default());
     let refusal = Plan::to_add(&[("name".into(), Vec::new())], &[report], None).unwrap_err().to_string();
     assert!(refusal.contains("regions remove name --force"), "{refusal}");
 }

@@ -276,7 +276,7 @@ fn garbage_from_the_server_ends_the_connection() {
 }
 
 #[test]
-fn at_an_older_release_a_range_is_deleted_only_up_to_the_key_that_was_last() {
+fn a_range_is_deleted_only_up_to_the_key_that_was_last() {
     let server = Fake::start();
     let client = client([&server.address]);
     let script = server.script(|mut peer| {
@@ -287,12 +287,11 @@ fn at_an_older_release_a_range_is_deleted_only_up_to_the_key_that_was_last() {
         };
         let mut pages = [page(b"a", false), page(b"b", true)].into_iter();
         while let Some(body) = peer.frame() {
-            match parse::<Request<'_>>(&body) {
-                Ok(Request { id, operation: Operation::Scan { .. }, .. }) => {
+            match crate::fake::plain(&body) {
+                Some(Request { id, operation: Operation::Scan { .. }, .. }) => {
                     peer.answer(id, pages.next().unwrap())
                 }
-                Ok(other) => panic!("the new key must stay: {other:?}"),
-                Err(_) => peer.answer(crate::fake::extension_id(&body), crate::fake::unsupported()),
+                other => panic!("the new key must stay: {other:?}"),
             }
         }
     });

@@ -94,13 +94,12 @@ fn start_import(server: &Fake) -> (Child, Peer, u64) {
 }
 
 #[test]
-fn a_batch_whose_connection_is_lost_is_sent_again_in_the_form_that_an_older_release_knows() {
+fn a_batch_whose_connection_is_lost_is_sent_again_with_its_number() {
     let server = Fake::start();
     let (mut import, peer, _) = start_import(&server);
     drop(import.stdin.take());
     peer.close();
     let mut peer = server.peer();
-    peer.refuse_extension();
     let (id, sequence) = peer.request(|operation| match operation {
         Operation::Write { options, .. } => options.session.unwrap().sequence,
         other => panic!("{other:?}"),

@@ -1,11 +1,15 @@
 //! Tests of `quorate status`: whether it says correctly if a cluster is well.
 
+use std::thread;
+use std::time::Duration;
+
 use crate::commands::{WAIT_MAX, end, ends_with, quorate, start, stdout};
 use crate::fake::calls::answer_slowly;
-use crate::fake::{Fake, nobody, store};
+use crate::fake::{Fake, describe_node, nobody, plain, store, unsupported};
 use assert_cmd::Command;
-use quorate_client::Refusal;
-use quorate_protocol::response::Outcome;
+use quorate_protocol::request::{Operation, Request};
+use quorate_protocol::response::{Outcome, Response};
+use quorate_protocol::{frame, parse_prefix};
 
 #[test]
 fn status_of_a_server_that_does_not_run_is_known_at_once() {
@@ -21,11 +25,50 @@ fn the_requests_of_status_share_its_time_limit() {
     let asked = start(&server.address, &["status"]);
     let Outcome::Status(mut status) = crate::fake::status() else { unreachable!("it is a status") };
     status.voting = false; // The command then also asks which members are learners.
-    let unknown = || Outcome::Refused(Refusal::Unsupported("the fake does not".into()));
-    let allowed = answer_slowly(&mut server.peer(), [Outcome::Status(status), unknown(), unknown()]);
+    let mut peer = server.peer();
+    let mut allowed = answer_slowly(&mut peer, [Outcome::Status(status)]);
+    // These four requests come together.
+    let mut answers = Vec::new();
+    for body in [(); 4].map(|()| peer.frame().unwrap()) {
+        match plain(&body) {
+            Some(request) => {
+                allowed.push(request.deadline_ms);
+                frame::encode(&Response { id: request.id, outcome: Outcome::Warnings("") }, &mut answers);
+            }
+            None => describe_node(&body, &mut answers),
+        }
+    }
+    thread::sleep(Duration::from_millis(100));
+    peer.raw(&answers);
+    allowed.extend(answer_slowly(&mut peer, [unsupported()]));
     assert!(allowed.is_sorted_by(|earlier, later| earlier > later), "{allowed:?}");
     let (code, _, stderr) = end(asked);
     assert_eq!(code, Some(0), "{stderr}");
+}
+
+#[test]
+fn a_node_that_does_not_know_a_request_is_named_with_the_advice_to_upgrade_it() {
+    let old = || {
+        let server = Fake::start();
+        let address = server.address.clone();
+        server.script(|mut peer| {
+            while let Some(body) = peer.frame() {
+                match plain(&body) {
+                    Some(Request { id, operation: Operation::Status { .. }, .. }) => {
+                        peer.answer(id, crate::fake::status())
+                    }
+                    _ => peer.answer(parse_prefix(&body).unwrap(), unsupported()),
+                }
+            }
+        });
+        address
+    };
+    for command in ["status", "wait"] {
+        let address = old();
+        let (code, _, stderr) = end(start(&address, &[command]));
+        assert_eq!(code, Some(1), "{stderr}");
+        assert!(stderr.contains(&address) && stderr.ends_with("upgrade it first\n"), "{stderr}");
+    }
 }
 
 #[test]

@@ -6,20 +6,19 @@ use std::task::Poll;
 
 use quorate_client::Client;
 use quorate_client::internal::Deletion;
-use quorate_protocol::parse;
 use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::response::{Item, Outcome, Versioned};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::commands::{end, quorate_fed, start};
-use crate::fake::{Fake, Peer, extension_id, token, unsupported, written};
+use crate::fake::{Fake, Peer, extension_id, is_reverse_scan, plain, token, unsupported, written};
 use crate::programs::{PATIENCE, servers};
 
 /// Plays a node whose scans find `a1` and then `a2` at entry 40. Returns the id of the next write.
 fn next_write(peer: &mut Peer) -> u64 {
     loop {
         let body = peer.frame().expect("a request");
-        let Ok(Request { id, operation, .. }) = parse(&body) else {
+        let Some(Request { id, operation, .. }) = plain(&body) else {
             peer.answer(extension_id(&body), unsupported());
             continue;
         };
@@ -27,7 +26,7 @@ fn next_write(peer: &mut Peer) -> u64 {
             Operation::Write { .. } => return id,
             Operation::OpenSession => peer.answer(id, written(41)),
             Operation::Scan { range, .. } => {
-                let more = range.start == b"a";
+                let more = range.start == b"a" && !is_reverse_scan(&body);
                 let key = if more { b"a1" } else { b"a2" };
                 let items = vec![Item { key, versioned: Versioned { revision: 1, value: b"" } }];
                 peer.answer(id, Outcome::Page { token: token(40), items, more });

@@ -23,11 +23,10 @@ fn changed<'a>(index: u64, key: &'a [u8], value: Option<&'a [u8]>) -> Change<'a>
     Change { index, key, value: value.map(NewValue) }
 }
 
-/// Takes a watch as a node of an older release does, and answers that it begins after log entry 10. Also
+/// Takes a watch, and answers that it begins after log entry 10. Also
 /// returns the log entry after which the client wanted the watch to begin.
 fn take_watch(server: &Fake) -> (Peer, u64, Option<u64>) {
     let mut peer = server.peer();
-    peer.refuse_extension();
     let (id, after) = peer.request(|operation| match operation {
         Operation::Watch { after, .. } => after.map(|after| after.index),
         other => panic!("{other:?} is no watch"),

@@ -41,7 +41,6 @@ mod locks;
 mod members;
 #[path = "../../../server/tests/suite/nohup.rs"]
 mod nohup;
-mod older_nodes;
 mod places;
 mod programs;
 mod proxy;

@@ -6,7 +6,7 @@ use std::thread;
 use crate::fake::calls::{client, in_time};
 use crate::fake::cluster::{address, cluster};
 use crate::fake::simulated::{Simulation, TIMEOUT};
-use crate::fake::{Fake, Peer, node, not_leader, status, store};
+use crate::fake::{Fake, Peer, node, not_leader, status};
 use quorate_client::blocking::Wait;
 use quorate_client::{ConfigurationChange, Error, ErrorKind, MemberRole, Refusal, Role, Unknown, Why};
 use quorate_protocol::request::Operation;
@@ -115,16 +115,6 @@ fn a_change_without_any_answer_has_an_unknown_outcome() {
     let unknown = Error::OutcomeUnknown(Unknown { why: Why::Deadline, appended: None });
     assert_eq!(asked, Error::Deadline);
     assert_eq!(changed, unknown);
-}
-
-#[test]
-fn a_server_of_an_older_release_is_said_to_need_a_newer_one() {
-    let client = client([store()]);
-    for error in [in_time(client.members()).unwrap_err(), in_time(client.configure(CHANGE)).unwrap_err()] {
-        assert!(matches!(error, Error::Refused(Refusal::Unsupported(_))), "{error}");
-        assert!(error.to_string().contains("runs an older release"), "{error}");
-        assert_eq!(error.kind(), ErrorKind::Refused);
-    }
 }
 
 #[test]

@@ -8,13 +8,12 @@ use quorate_client::blocking::Wait;
 use quorate_client::internal::{Deletion, FirstEntry};
 use quorate_client::shard::{ShardId, mark, slot_of};
 use quorate_client::{Client, Refusal, starting_with};
-use quorate_protocol::parse;
 use quorate_protocol::request::{Operation, Request, Token};
 use quorate_protocol::response::{Item, Outcome, Receipt, Status, Versioned, WriteResult};
 use quorate_server::testing::TestCluster;
 
 use crate::commands::{end, quorate_fed, start};
-use crate::fake::{self, Fake, extension_id, unsupported};
+use crate::fake::{self, Fake, extension_id, plain, unsupported};
 use crate::programs::users::{add, ended, quorate_as, refused};
 use crate::programs::{Program, quorate, servers};
 use crate::restored_shards::{backup, fill, restore};
@@ -166,7 +165,7 @@ fn delete_at_fake(position: Token, session: u64) -> (String, usize) {
     let mut peer = server.peer();
     let mut questions = 0;
     while let Some(body) = peer.frame() {
-        let Ok(Request { id, operation, .. }) = parse(&body) else {
+        let Some(Request { id, operation, .. }) = plain(&body) else {
             peer.answer(extension_id(&body), unsupported());
             continue;
         };

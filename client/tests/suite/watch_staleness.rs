@@ -11,14 +11,13 @@ use futures_lite::{Stream, StreamExt};
 use quorate_client::blocking::{Wait, iter};
 use quorate_client::runtime::{Runtime, Timer};
 use quorate_client::{Client, Error, ErrorKind, Event, table};
-use quorate_protocol::parse;
 use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::response::{Item, Outcome, Versioned};
 
 use crate::commands::end;
 use crate::fake::calls::patient;
 use crate::fake::simulated::{Connection, Simulation};
-use crate::fake::{changes, extension_id, not_leader, token, unsupported, value};
+use crate::fake::{changes, not_leader, plain, token, value};
 use crate::shards::{builder, connect, key_in};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -52,10 +51,7 @@ impl Node {
         self.wait_while(true).await;
         connection.welcome().await;
         while let Some(body) = self.request(&connection).await {
-            let Ok(Request { id, operation, .. }) = parse(&body) else {
-                connection.answer(extension_id(&body), unsupported());
-                continue;
-            };
+            let Request { id, operation, .. } = plain(&body).unwrap();
             match operation {
                 Operation::Watch { after, .. } => {
                     self.watch.replace(Some((connection.clone(), id)));

@@ -1,7 +1,6 @@
 //! Tests of where a watch continues when its replica is lost, lacks the history, has stopped applying
 //! entries, or accepts no more watches.
 
-use std::collections::HashSet;
 use std::rc::Rc;
 use std::sync::mpsc::channel;
 use std::thread;
@@ -9,14 +8,14 @@ use std::time::{Duration, Instant};
 
 use crate::fake::calls::{in_time, patient};
 use crate::fake::simulated::{Server, Simulation, TIMEOUT};
-use crate::fake::{Fake, Peer, always, changes, nobody, not_leader, token, value};
+use crate::fake::{Fake, Peer, always, changes, nobody, not_leader, plain, token, value};
 use futures_lite::future::{block_on, or, poll_once};
 use quorate_client::runtime::Timer;
 use quorate_client::{Change, Client, Consistency, Error, ErrorKind, Event, Refusal, Watch, limits, prefix};
 use quorate_protocol::handshake::{HelloRefusal, Reply};
+use quorate_protocol::parse_prefix;
 use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::response::{Item, Outcome, Versioned};
-use quorate_protocol::{extension, parse, parse_prefix};
 
 fn client<S: Into<String>>(servers: impl IntoIterator<Item = S>) -> Client {
     patient(servers).connect().unwrap()
@@ -294,57 +293,6 @@ fn a_watch_leaves_a_stuck_replica_although_the_leader_is_far_away() {
     assert_eq!(first.unwrap().index, 12);
 }
 
-/// Acts as a node of release 0.1.1 that has applied index 10, and has no keys. It knows no extension, and accepts 64
-/// watches on a connection. `told` is the first answer to a watch.
-fn older_release(told: fn() -> Outcome<'static>) -> Client {
-    let server = Fake::start();
-    let client = client([&server.address]);
-    server.script(move |mut peer| {
-        let mut watches = HashSet::new();
-        while let Some(body) = peer.frame() {
-            let Ok(Request { id, operation, .. }) = parse(&body) else {
-                let id = parse::<extension::Request<'_>>(&body).unwrap().id;
-                peer.answer(id, Outcome::Refused(Refusal::Unsupported("this operation".into())));
-                continue;
-            };
-            let full = Refusal::Overloaded("a connection can have 64 watches at most: cancel one".into());
-            match operation {
-                Operation::Watch { .. } if watches.len() == 64 => peer.answer(id, Outcome::Refused(full)),
-                Operation::Watch { .. } => {
-                    watches.insert(id);
-                    peer.answer(id, changes(10, &[]));
-                    peer.answer(id, told());
-                }
-                Operation::Scan { .. } => {
-                    peer.answer(id, Outcome::Page { token: token(10), items: Vec::new(), more: false });
-                }
-                Operation::Cancel { request } => drop(watches.remove(&request)),
-                _ => peer.answer(id, Outcome::Pong),
-            }
-        }
-    });
-    client
-}
-
-#[test]
-fn events_work_with_a_node_of_an_older_release() {
-    let client = older_release(|| changes(11, &[(11, "a")]));
-    let mut events = client.watch(prefix(b"")).with_current();
-    assert_eq!(in_time(events.next()), Some(Ok(Event::Current)));
-    let Some(Ok(Event::Set(entry))) = in_time(events.next()) else { panic!("the key is set") };
-    assert_eq!((&*entry.key, entry.revision, entry.expires_at), (&b"a"[..], 11, None));
-}
-
-#[test]
-fn the_lower_limit_of_an_older_release_is_reported_as_too_many_watches() {
-    let client = older_release(|| changes(10, &[]));
-    let mut watches: Vec<_> = (0..65).map(|_| client.watch(prefix(b""))).collect();
-    watches[..64].iter_mut().for_each(|watch| in_time(watch.begin()).unwrap());
-    assert_eq!(in_time(watches[64].begin()), Err(Error::TooManyWatches));
-    drop(watches.remove(0));
-    in_time(watches[63].begin()).unwrap();
-}
-
 #[test]
 fn the_keys_are_read_again_although_a_replica_does_not_say_whether_it_has_the_history() {
     let [behind, not_ready] = [Refusal::Behind { applied: 3 }, Refusal::NotReady("it has no data".into())];
@@ -353,11 +301,7 @@ fn the_keys_are_read_again_although_a_replica_does_not_say_whether_it_has_the_hi
         let client = client([server.address.clone(), other]).with_deadline(Duration::MAX);
         server.script(|mut peer| {
             while let Some(body) = peer.frame() {
-                let Ok(Request { id, operation, .. }) = parse(&body) else {
-                    let id = parse::<extension::Request<'_>>(&body).unwrap().id;
-                    peer.answer(id, Outcome::Refused(Refusal::Unsupported("this operation".into())));
-                    continue;
-                };
+                let Request { id, operation, .. } = plain(&body).unwrap();
                 let answers = match operation {
                     Operation::Watch { after: None, .. } => {
                         vec![changes(10, &[]), Outcome::Refused(forgotten())]
@@ -383,10 +327,8 @@ fn a_page_that_goes_backwards_is_a_bad_answer() {
     let server = Fake::start();
     let mut events = client([&server.address]).watch(..).with_current();
     let _script = server.script(|mut peer| {
-        peer.refuse_extension();
         peer.answer_watch(changes(10, &[]));
         for key in [b"b", b"a"] {
-            peer.refuse_extension();
             let items = vec![Item { key, versioned: Versioned { revision: 1, value: b"" } }];
             peer.answer_next(Outcome::Page { token: token(10), items, more: true });
         }

@@ -48,12 +48,7 @@ fn each_reason_becomes_its_released_bytes_and_comes_back() {
 }
 
 #[test]
-fn the_words_of_the_first_release_are_understood_too() {
-    let watches = Refusal::Overloaded("a connection has up to 64 watches: cancel one".into());
-    for refusal in [watches, reason::too_many_watches(64)] {
-        assert_eq!(refusal.watches_max().map(usize::from), Some(64));
-    }
-    assert_eq!(Refusal::Overloaded("it serves 1024 watches: ask another replica".into()).watches_max(), None);
+fn an_unknown_operation_is_recognised_in_the_words_of_the_first_release_too() {
     let unknown = "this node does not know the operation, or one of its values is out of range";
     assert!(Refusal::Unsupported(unknown.into()).is_unknown_operation());
     assert!(reason::unknown_operation().is_unknown_operation());

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant, SystemTime};
 use quorate_protocol::extension::Operation;
 use quorate_protocol::region::{Answer, Micros, Request, Step};
 
-use crate::api::client::of_older_server;
 use crate::cluster::call::{Call, Policy, Target};
 use crate::model::reply::Reply;
 use crate::regions::{ClusterIndex, Network};
@@ -34,17 +33,14 @@ impl Network for Clients {
             let mut deadline = open_call.deadline;
             deadline.is_bulk = matches!(
                 request,
-                Request::Read { .. }
-                    | Request::Fetch { .. }
-                    | Request::Deliver { .. }
-                    | Request::Step(Step::Merge(_) | Step::Deliver(_))
+                Request::Fetch { .. } | Request::Deliver { .. } | Request::Step(Step::Deliver(_))
             );
             let policy = match request {
                 Request::Step(Step::Put(_)) => Policy::Idempotent,
                 _ => Policy::Harmless(Target::Leader),
             };
             let reply = Call::new(shared, deadline, policy).run(&Operation::Region(request.into())).await;
-            match reply.map_err(of_older_server)? {
+            match reply? {
                 Reply::Region(answer) => Ok(*answer),
                 _ => Err(Error::BadAnswer),
             }

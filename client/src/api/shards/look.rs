@@ -14,7 +14,6 @@ use quorate_protocol::shard::{Answer, Map, Report, Request};
 use quorate_protocol::user::RESERVED;
 
 use super::users;
-use crate::api::write::explained;
 use crate::cluster::call::{Call, Policy, Target};
 use crate::cluster::deadline::{Deadline, within};
 use crate::model::lock;
@@ -295,7 +294,7 @@ impl Look {
 pub(super) async fn ask(client: &Client, request: Request) -> Result<Report, Error> {
     let mut call =
         Call::new(&client.handle.shared, Deadline::after(client.deadline), Policy::Harmless(Target::Leader));
-    let Reply::Shard(answer) = call.run(&Operation::Shard(request)).await.map_err(explained)? else {
+    let Reply::Shard(answer) = call.run(&Operation::Shard(request)).await? else {
         return Err(Error::BadAnswer);
     };
     if let Answer::Report(report) = *answer { Ok(*report) } else { Err(Error::BadAnswer) }

@@ -12,13 +12,11 @@ mod users;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::{Map, Report, Request, Secret, ShardId, Slots};
 
 use self::change::{Resharding, tell};
 use self::look::{Look, refused_at};
 use super::address::all_checked;
-use super::client::of_older_server;
 use crate::runtime;
 use crate::shards::overview::{ClusterReport, FlawKind, Plan, Survey, Task, decide};
 use crate::shards::plan::{self, PlannedMove};
@@ -81,7 +79,7 @@ impl Shards {
         let asked = self.router().report(HOME, Request::Report, self.client.deadline).await;
         drop(open_call);
         match (asked, self.router().map()) {
-            (Ok(_) | Err(Error::Refused(Refusal::Unsupported(_))), map) | (_, map @ Some(_)) => Ok(map),
+            (Ok(_), map) | (_, map @ Some(_)) => Ok(map),
             (Err(error), None) => Err(error),
         }
     }
@@ -92,7 +90,7 @@ impl Shards {
         self.operation(async {
             let (router, deadline) = (self.router(), self.client.deadline);
             if self.map().await?.is_none() {
-                let report = router.report(HOME, Request::Report, deadline).await.map_err(of_older_server)?;
+                let report = router.report(HOME, Request::Report, deadline).await?;
                 return Ok(vec![(report.shard, Ok(report))]);
             }
             loop {
@@ -114,10 +112,7 @@ impl Shards {
     /// works only as long as this client does.
     pub async fn client_of(&self, shard: ShardId) -> Result<Client, Error> {
         self.operation(async {
-            let survey = match survey(&self.client, Depth::Places).await {
-                Err(Error::Refused(Refusal::Unsupported(_))) => Survey::new(Vec::new(), Vec::new()),
-                survey => survey?,
-            };
+            let survey = survey(&self.client, Depth::Places).await?;
             survey.check(|flaw| {
                 flaw.kind <= FlawKind::Apart || (flaw.kind, flaw.shard) == (FlawKind::Copy, Some(shard))
             })?;

@@ -4,10 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_lite::future::try_zip;
-use quorate_protocol::reason::Reason;
 use quorate_protocol::response::{FollowerStatus, Role};
 use quorate_protocol::shard::ShardId;
-use quorate_protocol::vitals::Usage;
 
 use super::look::{GRACE_MAX, unless_closed};
 use crate::model::settings::Settings;
@@ -57,14 +55,7 @@ async fn inspect_all(client: &Client, shard: &ClusterReport) -> (ShardId, Vec<Re
 
 async fn inspect(node: Client) -> Result<Inspected, Error> {
     let (status, health) = try_zip(node.status(false), node.health()).await?;
-    let usage = match node.timings().await {
-        Err(error) if error.reason() == Reason::Unsupported => {
-            let mut usage = Usage::default();
-            (usage.memory_bytes, usage.disk_bytes) = (status.view().memory_bytes, status.view().store_bytes);
-            usage
-        }
-        timings => timings?.usage,
-    };
+    let usage = node.timings().await?.usage;
     Ok(Inspected { status, problems: health.problems, usage })
 }
 

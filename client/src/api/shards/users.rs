@@ -5,7 +5,6 @@
 
 use std::time::UNIX_EPOCH;
 
-use quorate_protocol::reason::Reason;
 use quorate_protocol::shard::{ShardId, USERS_VERSION_KEY};
 use quorate_protocol::user::{USERS_RANGE, User};
 
@@ -14,7 +13,7 @@ use super::overtaken;
 use crate::runtime;
 use crate::shards::join_all;
 use crate::shards::overview::{ClusterReport, FlawKind, Users};
-use crate::{Client, Condition, Consistency, Error, Refusal, WriteCall};
+use crate::{Client, Condition, Consistency, Error, WriteCall};
 
 /// How often the users are copied to a shard while other commands change them.
 const COPIES_MAX: u32 = 8;
@@ -23,8 +22,6 @@ const COPIES_MAX: u32 = 8;
 #[derive(PartialEq)]
 enum Stored {
     All,
-    /// The leader runs release 0.1.2, and keeps the version that it had.
-    WithoutVersion,
     /// Another command has got there first.
     Overtaken,
 }
@@ -65,27 +62,19 @@ async fn spread(
     // With the time in it, a version is also above those that only a backup still has.
     let now_ms = runtime::wall_clock().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
     let (source, next) = (&look.at(first), now_ms.max(highest.saturating_add(1)));
-    let copy_to_all = || {
-        let mut copies = Vec::new();
-        for cluster in all {
-            copies.push(async move {
-                cluster.users.as_ref().map_err(Error::clone)?;
-                if cluster.report.cluster == first.report.cluster {
-                    Ok(None)
-                } else {
-                    copy(source, &look.at(cluster), next).await
-                }
-            });
-        }
-        join_all(copies)
-    };
-    change_version(source, |own| next.max(own.saturating_add(1))).await?;
-    let mut copied = copy_to_all().await;
-    // If a shard cannot raise its version, none may. Their backups would later seem newer than that shard.
-    if let Some(kept) = copied.iter().flatten().flatten().copied().min() {
-        change_version(source, |_| kept).await?;
-        copied = copy_to_all().await;
+    raise_version(source, next).await?;
+    let mut copies = Vec::new();
+    for cluster in all {
+        copies.push(async move {
+            cluster.users.as_ref().map_err(Error::clone)?;
+            if cluster.report.cluster == first.report.cluster {
+                Ok(())
+            } else {
+                copy(source, &look.at(cluster), next).await
+            }
+        });
     }
+    let copied = join_all(copies).await;
     Ok(all
         .iter()
         .zip(copied)
@@ -93,17 +82,15 @@ async fn spread(
         .collect())
 }
 
-/// Does nothing if another command has just changed it.
-async fn change_version(client: &Client, new: impl FnOnce(u64) -> u64) -> Result<(), Error> {
+/// Raises the version to at least `version_min`. Does nothing if another command has just changed it.
+async fn raise_version(client: &Client, version_min: u64) -> Result<(), Error> {
     let present = read(client).await?;
-    write_across_failover(client, &present, &Users { version: new(present.version), ..present.clone() })
-        .await
-        .map(drop)
+    let version = version_min.max(present.version.saturating_add(1));
+    write_across_failover(client, &present, &Users { version, ..present.clone() }).await.map(drop)
 }
 
-/// Copies until the users are equal. A version above both the source's and `highest` is never overwritten. Returns
-/// the target's version if that cannot change.
-pub(super) async fn copy(from: &Client, to: &Client, highest: u64) -> Result<Option<u64>, Error> {
+/// Copies until the users are equal. A version above both the source's and `highest` is never overwritten.
+pub(super) async fn copy(from: &Client, to: &Client, highest: u64) -> Result<(), Error> {
     for _ in 0..COPIES_MAX {
         // In this order, the source is at least as new as whatever another command has copied from it.
         let (present, wanted) = (read(to).await?, read(from).await?);
@@ -111,12 +98,9 @@ pub(super) async fn copy(from: &Client, to: &Client, highest: u64) -> Result<Opt
             break;
         }
         if is_same(&present, &wanted) {
-            return Ok(None);
+            return Ok(());
         }
         match write(to, &present, &wanted).await {
-            Ok(Stored::WithoutVersion) if present.records == wanted.records => {
-                return Ok(Some(present.version));
-            }
             Ok(_) | Err(Error::OutcomeUnknown(_)) => {}
             Err(error) => return Err(error),
         }
@@ -160,12 +144,8 @@ async fn write(to: &Client, present: &Users, wanted: &Users) -> Result<Stored, E
     if present.version == wanted.version {
         return Ok(Stored::All);
     }
-    match unless_changed(to.set(USERS_VERSION_KEY, wanted.version.to_be_bytes().to_vec()), present).await {
-        Err(Error::Refused(refusal @ Refusal::BadRequest(_))) if refusal.reason() == Reason::Other => {
-            Ok(Stored::WithoutVersion)
-        }
-        written => Ok(if written? { Stored::All } else { Stored::Overtaken }),
-    }
+    let version = to.set(USERS_VERSION_KEY, wanted.version.to_be_bytes().to_vec());
+    Ok(if unless_changed(version, present).await? { Stored::All } else { Stored::Overtaken })
 }
 
 async fn unless_changed(write: WriteCall<'_>, present: &Users) -> Result<bool, Error> {

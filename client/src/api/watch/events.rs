@@ -25,8 +25,6 @@ use crate::{Error, Event, SessionToken, WatchPosition};
 ///
 /// The changes of one write come one by one. To keep a copy of the range, take them as [`batches`](Self::batches).
 ///
-/// It works with nodes of all releases.
-///
 /// ```no_run
 /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
 /// use quorate_client::{ErrorKind, Event, starting_with};

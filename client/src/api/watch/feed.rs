@@ -1,8 +1,8 @@
 //! [`Feed`]: gets the changes of a range in one cluster, from one replica after the other.
 //!
 //! A replica that knows that it is stale says so with a page that repeats the watch's position. The watch then moves
-//! as soon as a leader answers. Without a leader no replica has more, so it stays. Replicas before release 0.1.4
-//! say nothing, and the watch has to [guess](WatchState::is_stuck). [`Staleness`] tells the application.
+//! as soon as a leader answers. Without a leader no replica has more, so it stays. A replica may also be
+//! [stuck](WatchState::is_stuck) without saying so. [`Staleness`] tells the application.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

@@ -67,8 +67,8 @@ use feeds::Feeds;
 /// - [`Error::Stale`]: no current replica serves the watch. The timeout applies whenever the watch starts or moves to
 ///   another replica. If it starts after a token that no replica has reached, the cause is
 ///   [`Refusal::Behind`](crate::Refusal::Behind).
-/// - [`Error::TooManyWatches`]: each replica accepts 10,000 watches of one client, clones included (64
-///   before release 0.1.2), and none accepts one more. Drop another watch, then poll this one again.
+/// - [`Error::TooManyWatches`]: each replica accepts 10,000 watches of one client, clones included, and
+///   none accepts one more. Drop another watch, then poll this one again.
 ///
 /// ```no_run
 /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {

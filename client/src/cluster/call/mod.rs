@@ -169,14 +169,13 @@ impl<'a> Call<'a> {
 
     /// Runs a call that sends the same operation in each try.
     pub(crate) fn run<O: Outgoing>(&mut self, operation: &O) -> impl Future<Output = Result<Reply, Error>> {
-        self.run_tries::<O, _>(move |_, _| operation)
+        self.run_tries::<O, _>(move |_| operation)
     }
 
-    /// Runs a write. `operation` makes it for each try, with its number in a session. Its flag says whether a
-    /// server has refused an earlier try because of its older release.
+    /// Runs a write. `operation` makes it for each try, with its number in a session.
     pub(crate) async fn write<O: Outgoing>(
         &mut self,
-        operation: &impl Fn(Option<SessionSequence>, bool) -> O,
+        operation: &impl Fn(Option<SessionSequence>) -> O,
     ) -> Result<Reply, Error> {
         let reply = self.run_tries::<O, O>(operation).await?;
         let Some((receipt, is_committed)) = reply.receipt() else {
@@ -193,7 +192,7 @@ impl<'a> Call<'a> {
     /// Makes one try after the other, until one has a result or [`Self::retry_or_end`] ends the call.
     async fn run_tries<O: Outgoing, B: Borrow<O>>(
         &mut self,
-        operation: impl Fn(Option<SessionSequence>, bool) -> B,
+        operation: impl Fn(Option<SessionSequence>) -> B,
     ) -> Result<Reply, Error> {
         // The short path may have sent the request, so its answer counts like that of any other try.
         match self.first_try.take().map(|first| *first) {
@@ -202,10 +201,9 @@ impl<'a> Call<'a> {
             Some((pending, answer)) => Box::pin(self.retry_or_end(&pending.link, answer)).await?,
             None => {}
         }
-        let mut uses_older_format = false;
         loop {
             let mut link = self.choose_link();
-            let operation = operation(self.policy.stamp(), uses_older_format);
+            let operation = operation(self.policy.stamp());
             // Latencies serve only to choose among replicas, so calls for the leader save this clock reading.
             let started_at = (self.target == Target::Any).then(runtime::now);
             // The rare paths are boxed, so that the future stays small for calls that succeed at once.
@@ -236,14 +234,7 @@ impl<'a> Call<'a> {
                 }
                 // Silence needs no pause: the next try waits for the same answer, or asks another server.
                 Answer::Silent => {}
-                answer => {
-                    if let Answer::Refused(refusal) = &answer {
-                        // A shard takes a batch across slots only in the newer form.
-                        uses_older_format = (uses_older_format || refusal.is_unknown_operation())
-                            && !refusal.is_across_slots();
-                    }
-                    Box::pin(self.retry_or_end(&link, answer)).await?;
-                }
+                answer => Box::pin(self.retry_or_end(&link, answer)).await?,
             }
         }
     }

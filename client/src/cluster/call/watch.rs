@@ -42,23 +42,15 @@ impl Call<'_> {
         loop {
             let link = self.choose_for_watch(&missing_history, &mut asked_replicas, detail)?;
             self.trace.note_try(&Operation::Watch { range, after }, &link.address);
-            let extended_result = match (owned.cloned(), detail) {
-                (Some(owned), _) => Some(
-                    self.try_watch(&link, &extension::Operation::WatchShard { range, after, owned }).await,
-                ),
-                (None, Detail::Values) => None,
+            let result = match (owned.cloned(), detail) {
+                (Some(owned), _) => {
+                    self.try_watch(&link, &extension::Operation::WatchShard { range, after, owned }).await
+                }
+                // The changes of a plain watch are smaller.
+                (None, Detail::Values) => self.try_watch(&link, &Operation::Watch { range, after }).await,
                 (None, Detail::Entries | Detail::Current) => {
-                    Some(self.try_watch(&link, &extension::Operation::Watch { range, after }).await)
+                    self.try_watch(&link, &extension::Operation::Watch { range, after }).await
                 }
-            };
-            let result = match extended_result {
-                // A plain watch is no substitute at a shard, because it would not check who owns the slots.
-                Some(result) if owned.is_some() => result,
-                // A node of an older release has no deadlines and no kinds, so its plain watch says everything.
-                None | Some(Ok(Err(Answer::Refused(Refusal::Unsupported(_))))) => {
-                    self.try_watch(&link, &Operation::Watch { range, after }).await
-                }
-                Some(result) => result,
             };
             let answer = match result {
                 // Other watches of this client have meanwhile reached this server's limit.
@@ -68,9 +60,6 @@ impl Call<'_> {
                 Ok(Err(answer)) => answer,
                 Ok(Ok(watch)) => return Ok(watch),
             };
-            if let Answer::Refused(refusal) = &answer {
-                link.learn_watches_max(refusal);
-            }
             if let Answer::Refused(refusal) = &answer
                 && missing_history.add(link.server_index, refusal)
             {

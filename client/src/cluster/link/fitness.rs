@@ -48,7 +48,7 @@ pub(super) async fn find_fitness(
         (None, _) => Fitness::Unready,
         // Without a leader, a node does not know whether its shard still waits.
         (Some(_), None) => Fitness::NoLeader,
-        (Some(_), Some(_)) => ask(connected, Operation::Health, Fitness::Serves, settings).await?,
+        (Some(_), Some(_)) => ask(connected, Operation::Health, settings).await?,
     };
     let of_probe = match fitness {
         Fitness::Unready | Fitness::Refuses => return Ok(Some(fitness)),
@@ -83,21 +83,20 @@ async fn probe(connected: &Connected, settings: &Settings) -> Result<Fitness, Co
     let timeout = settings.connect_timeout.saturating_add(connected.round_trip.saturating_mul(3));
     let handshake = handshake_as(PROBE_TOKEN.as_bytes(), connected.address, settings, || {});
     let mut probe = within(timeout, handshake).await?;
-    let fitness = ask(&mut probe, Operation::Health, Fitness::Refuses, settings).await?;
+    let fitness = ask(&mut probe, Operation::Health, settings).await?;
     if fitness != Fitness::Serves {
         return Ok(fitness);
     }
     // A node that catches up may only lack the users so far. It answers no read.
     let keys = Keys(vec![RESERVED]);
     let read = Operation::GetMany { consistency: Consistency::Local, keys, values: false };
-    ask(&mut probe, read, Fitness::Serves, settings).await
+    ask(&mut probe, read, settings).await
 }
 
 /// Sends one request, and returns what the answer shows.
 async fn ask(
     connected: &mut Connected,
     operation: Operation<'_>,
-    if_unsupported: Fitness,
     settings: &Settings,
 ) -> Result<Fitness, ConnectError> {
     let timeout = settings.connect_timeout.saturating_add(connected.round_trip);
@@ -115,8 +114,8 @@ async fn ask(
     // A refusal has the basic format, and the other answers have that of the extensions.
     Ok(match (parse(&answer), parse(&answer)) {
         (Ok(Response { outcome: Outcome::Refused(refusal), .. }), _) => match refusal.reason() {
-            // An older release does not know the request, which is no reason to reject its node.
-            Reason::Unsupported => if_unsupported,
+            // Waiting would not help. If the client has no better node, its calls say what to do.
+            Reason::Unsupported => Fitness::Refuses,
             // A node refuses strangers if its cluster has no users, but also if it has not received them yet.
             Reason::Unauthenticated if !refusal.is_stranger() => Fitness::Refuses,
             _ => Fitness::Unready,

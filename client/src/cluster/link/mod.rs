@@ -145,9 +145,6 @@ struct ConnectionState {
     reserved_slots: usize,
     /// When the reservations expire.
     reserved_until: Instant,
-    /// The number of watches that the server accepts on this connection. The client keeps to it by itself,
-    /// because a server gives the same refusal for too many watches as for overload.
-    watches_max: usize,
 }
 
 impl ConnectionState {
@@ -177,7 +174,6 @@ impl ConnectionState {
             slot_waiters: 0,
             reserved_slots: 0,
             reserved_until: runtime::now(),
-            watches_max: limits::WATCHES_MAX,
         }
     }
 
@@ -213,8 +209,9 @@ impl ConnectionState {
         self.slots.open_calls() + self.reserved_slots < self.in_flight_max || self.is_abandoned
     }
 
+    /// The client keeps to the limit by itself, because a server refuses a watch over it as an overload.
     fn accepts_watch(&self) -> bool {
-        self.slots.watch_count < self.watches_max
+        self.slots.watch_count < limits::WATCHES_MAX
     }
 
     /// Ends the reservation of some slots, because waiting calls have taken them, or no longer wait.

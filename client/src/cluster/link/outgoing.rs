@@ -124,16 +124,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_extension_has_the_window_and_the_name_of_its_older_form() {
+    fn an_extension_has_the_window_and_the_name_of_its_plain_form() {
         let consistency = Consistency::Local;
         let get_many =
             extension::Operation::GetMany { consistency, keys: extension::Keys(vec![b"a"]), values: true };
-        for (newer, older) in [
+        for (extended, plain) in [
             (get_many, Operation::Get { consistency, key: b"a" }),
             (extension::Operation::HandOver { to: None }, Operation::HandOver { to: None }),
         ] {
-            assert!(newer.traffic() == older.traffic());
-            assert_eq!(newer.name(), older.name());
+            assert!(extended.traffic() == plain.traffic());
+            assert_eq!(extended.name(), plain.name());
         }
     }
 }

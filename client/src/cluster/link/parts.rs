@@ -5,8 +5,6 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Instant;
 
-use quorate_protocol::response::Refusal;
-
 use super::slots::Part;
 use super::{AnswerMode, Link, Outgoing};
 use crate::cluster::deadline::Deadline;
@@ -24,14 +22,6 @@ impl Link {
     /// Whether the server accepts another watch of this client.
     pub(crate) fn accepts_watch(&self) -> bool {
         lock(&self.state).accepts_watch()
-    }
-
-    /// Notes the server's limit of watches, if its refusal names that limit. Releases before 0.1.2
-    /// have a lower limit, and say so in no other way.
-    pub(crate) fn learn_watches_max(&self, refusal: &Refusal) {
-        if let Some(max) = refusal.watches_max() {
-            lock(&self.state).watches_max = max.get();
-        }
     }
 
     /// Sends a request that gets several answers. Fails with [`Error::TooManyWatches`] if the server accepts

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use quorate_protocol::limits;
 use quorate_protocol::request::{CONGESTED_PING_MS, Operation};
 
 use super::handshake::ConnectError;
@@ -216,7 +215,6 @@ impl ConnectionState {
     ) {
         self.is_open = false;
         self.owes_answer = false;
-        self.watches_max = limits::WATCHES_MAX; // The server may come back with another release.
         self.output.clear();
         self.lanes = Lanes::new(Duration::ZERO);
         self.down_reason = reason.clone();

@@ -6,8 +6,8 @@
 //!
 //! A receiver without room still applies the deletes. The replicator then goes on to the last page, and only then fails.
 //!
-//! The replicator upgrades its sender once all nodes there allow it. Until the receiver is upgraded, too, it sends the
-//! pages of release 0.1.2 instead of parcels.
+//! Regions exchange parcels only once they are [upgraded](Step::Upgrade). A new region is not, nor is one
+//! whose data release 0.1.2 has left. So the replicator first upgrades both ends.
 //!
 //! A parcel may queue on the link. So the replicator asks for the receiver's time, lets it run on by its own timer, and
 //! says by that time when a last parcel was read. A slow answer can only make the lag look longer.
@@ -54,7 +54,7 @@ const PROMPT_ANSWER_MAX: Duration = Duration::from_secs(2);
 /// About the size of a version besides its key and value.
 const VERSION_BYTES: usize = 48;
 
-/// How often the two regions compare their digests, or are asked for the time, or whether they can be upgraded.
+/// How often the two regions compare their digests, and the receiver is asked for the time.
 const CHECK_EVERY: Duration = Duration::from_secs(3);
 
 /// When a replicator ends, if nothing fails.
@@ -116,13 +116,8 @@ pub(super) async fn run(
     until: Until,
     merged: &(dyn Fn(Position) + Send + Sync),
 ) -> Result<(), ReplicationError> {
-    loop {
-        let (link, position) = Link::open(network, from, to).await?;
-        if link.has_parcels || until == Until::CaughtUp {
-            return link.replicate_from(position, until, merged).await;
-        }
-        or(link.replicate_from(position, until, merged), link.wait_until_upgraded()).await?;
-    }
+    let (link, position) = Link::open(network, from, to).await?;
+    link.replicate_from(position, until, merged).await
 }
 
 pub(super) async fn state(network: &dyn Network, at: ClusterIndex) -> Result<State, Error> {
@@ -140,18 +135,14 @@ struct Link<'a> {
     to: ClusterIndex,
     sender: Occupant,
     receiver: Occupant,
-    /// Whether both regions are upgraded.
-    has_parcels: bool,
 }
 
 enum Event {
     /// A parcel, and when the sender has read it.
     Read(Result<(Box<Parcel>, Instant), Error>),
-    Timed(Result<Option<Clock>, Error>),
+    Timed(Result<Clock, Error>),
     /// The answer to a page, and how long it has taken.
     Answered(Result<Outcome, Error>, Sent, Duration),
-    /// The receiver now has a leader that does not take the time of a parcel.
-    OlderLeader,
 }
 
 /// A reading of the receiver's clock, which showed at least `time` when the answer arrived.
@@ -198,23 +189,14 @@ impl<'a> Link<'a> {
                 "the others have removed this region: run 'quorate regions remove' for it here, too",
             ));
         }
-        // An upgrade ends the way back to release 0.1.2, so a region that serves gets it from its own replicator.
-        let upgrade = async |at| step(network, at, Step::Upgrade, PATIENCE).await.is_ok();
-        let has_parcels = (here.is_upgraded || upgrade(from).await)
-            && (there.is_upgraded || receiver.stage == Stage::Copying && upgrade(to).await);
-        // A receiver that has not heard of the sender yet learns of it from the first page.
-        let position = receiver.peer(sender.own).map_or(0, |peer| peer.merged);
-        Ok((Self { network, from, to, sender: sender.own, receiver: receiver.own, has_parcels }, position))
-    }
-
-    /// Waits until both regions are upgraded.
-    async fn wait_until_upgraded(&self) -> Result<(), ReplicationError> {
-        loop {
-            self.network.pause(CHECK_EVERY).await;
-            if Self::open(self.network, self.from, self.to).await.is_ok_and(|(link, _)| link.has_parcels) {
-                return Ok(());
+        for (at, is_upgraded) in [(from, here.is_upgraded), (to, there.is_upgraded)] {
+            if !is_upgraded {
+                step(network, at, Step::Upgrade, PATIENCE).await?;
             }
         }
+        // A receiver that has not heard of the sender yet learns of it from the first page.
+        let position = receiver.peer(sender.own).map_or(0, |peer| peer.merged);
+        Ok((Self { network, from, to, sender: sender.own, receiver: receiver.own }, position))
     }
 
     async fn replicate_from(
@@ -257,7 +239,7 @@ impl<'a> Link<'a> {
                         end_due = if is_end { now + HEARTBEAT_INTERVAL } else { end_due };
                         digest_due = if parcel.digest.is_empty() { digest_due } else { now + CHECK_EVERY };
                         (sent, bytes_under_way) = (through, bytes_under_way + bytes);
-                        let read_at = clock.filter(|_| is_end).map(|clock| clock.at(read));
+                        let read_at = is_end.then(|| clock.at(read));
                         sending.running.push(self.send(parcel, read_at, page));
                     }
                     if now >= clock_due {
@@ -268,7 +250,6 @@ impl<'a> Link<'a> {
                     // Another replicator may be ahead.
                     reading = self.read(through.max(stored), pause, now >= digest_due);
                 }
-                Event::OlderLeader => return Ok(Some(stored)),
                 Event::Timed(answer) => clock = answer.unwrap_or(clock),
                 Event::Answered(answer, page, took) => {
                     bytes_under_way -= page.bytes;
@@ -281,7 +262,7 @@ impl<'a> Link<'a> {
                             merged(position);
                             if position < page.through {
                                 return Ok(Some(position));
-                            } else if until == Until::CaughtUp && self.has_caught_up(&page, position).await? {
+                            } else if until == Until::CaughtUp && self.has_caught_up(&page).await? {
                                 return Ok(None);
                             }
                             stored = stored.max(position);
@@ -301,24 +282,17 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// Reads the receiver's clock. Returns none if the receiver's release does not accept the time of a parcel.
-    async fn clock(&self) -> Result<Option<Clock>, Error> {
-        if !self.has_parcels {
-            return Ok(None);
-        }
-        match self.network.ask(self.to, Request::Time, PATIENCE).await {
-            Ok(Answer::Time(time)) => Ok(Some(Clock { time, arrived: self.network.now() })),
-            Err(Error::Refused(Refusal::Unsupported(_))) => Ok(None),
-            answer => answer.and(Err(Error::BadAnswer)),
+    /// Reads the receiver's clock.
+    async fn clock(&self) -> Result<Clock, Error> {
+        match self.network.ask(self.to, Request::Time, PATIENCE).await? {
+            Answer::Time(time) => Ok(Clock { time, arrived: self.network.now() }),
+            _ => Err(Error::BadAnswer),
         }
     }
 
     fn read(&self, after: Position, pause: Duration, compares: bool) -> Boxed<'_, Event> {
-        let (to, waits) = (self.receiver, !pause.is_zero());
-        let request = match self.has_parcels {
-            true => Request::Fetch { to, after, waits, compares },
-            false => Request::Read { to, after, waits },
-        };
+        let waits = !pause.is_zero();
+        let request = Request::Fetch { to: self.receiver, after, waits, compares };
         Box::pin(async move {
             if waits {
                 self.network.pause(pause).await;
@@ -326,7 +300,6 @@ impl<'a> Link<'a> {
             let asked = self.network.now();
             let parcel = match self.network.ask(self.from, request, PATIENCE).await {
                 Ok(Answer::Parcel(parcel)) => parcel,
-                Ok(Answer::Page(page)) if !self.has_parcels => Parcel::new(page, 0),
                 answer => return Event::Read(answer.and(Err(Error::BadAnswer))),
             };
             Event::Read(match parcel.page.from == self.sender {
@@ -340,26 +313,22 @@ impl<'a> Link<'a> {
     fn send(&self, parcel: Box<Parcel>, read_at: Option<Timestamp>, page: Sent) -> Boxed<'_, Event> {
         let request = match read_at {
             Some(read_at) => Request::Deliver { parcel, read_at },
-            None if self.has_parcels => Request::Step(Step::Deliver(parcel)),
-            None => Request::Step(Step::Merge(parcel.page)),
+            None => Request::Step(Step::Deliver(parcel)),
         };
         Box::pin(async move {
             let began = self.network.now();
-            match self.network.ask(self.to, request, PATIENCE).await {
-                Err(Error::Refused(Refusal::Unsupported(_))) if read_at.is_some() => Event::OlderLeader,
-                answer => Event::Answered(answer.and_then(outcome), page, self.network.now() - began),
-            }
+            let answer = self.network.ask(self.to, request, PATIENCE).await;
+            Event::Answered(answer.and_then(outcome), page, self.network.now() - began)
         })
     }
 
-    /// Whether the receiver has had all changes, if it has answered a page with this position.
-    async fn has_caught_up(&self, page: &Sent, position: Position) -> Result<bool, Error> {
-        // Another replicator may always be ahead, so that no last page of this one is merged.
+    /// Whether the receiver has had all changes, now that it has merged this page.
+    async fn has_caught_up(&self, page: &Sent) -> Result<bool, Error> {
+        // Only the receiver knows: a last parcel does not count after another that was read later, and
+        // another replicator may always be ahead.
         let has_had_end =
             |state: State| state.peer(self.sender).is_some_and(|peer| peer.caught_up_at.is_some());
-        // A parcel does not count as the last one after another that was read later.
-        let has_counted = position == page.through && !self.has_parcels;
-        Ok(page.is_end && (has_counted || has_had_end(state(self.network, self.to).await?)))
+        Ok(page.is_end && has_had_end(state(self.network, self.to).await?))
     }
 }
 

@@ -24,16 +24,14 @@ struct Slow {
     now: Mutex<Instant>,
     busy_until: Mutex<Instant>,
     start: Instant,
-    /// The receiver's time from which release 0.1.3 leads there.
-    older_from: Timestamp,
     /// The longest lag that the receiver was told.
     lag_ms: Mutex<u64>,
 }
 
 impl Slow {
-    fn new(value_bytes: usize, older_from: Timestamp) -> Self {
+    fn new(value_bytes: usize) -> Self {
         let start = Instant::now();
-        Self { value_bytes, now: start.into(), busy_until: start.into(), start, older_from, lag_ms: 0.into() }
+        Self { value_bytes, now: start.into(), busy_until: start.into(), start, lag_ms: 0.into() }
     }
 
     fn time(&self) -> Timestamp {
@@ -72,15 +70,10 @@ impl Network for Slow {
     fn ask(&self, _: ClusterIndex, request: Request, _: Duration) -> Boxed<'_, Result<Answer, Error>> {
         Box::pin(async move {
             match request {
-                Request::Read { after, .. } => Ok(Answer::Page(self.page(after))),
-                Request::Step(Step::Merge(page)) => Ok(self.merge(page).await),
                 Request::Fetch { after, .. } => {
                     Ok(Answer::Parcel(Parcel::new(self.page(after), self.time())))
                 }
                 Request::Step(Step::Deliver(parcel)) => Ok(self.merge(parcel.page).await),
-                _ if self.time() >= self.older_from => {
-                    Err(Error::Refused(Refusal::Unsupported(String::new())))
-                }
                 Request::Time => Ok(Answer::Time(self.time())),
                 Request::Deliver { parcel, read_at } => {
                     assert_eq!(read_at, parcel.now);
@@ -110,20 +103,14 @@ impl Network for Slow {
 }
 
 #[test]
-fn a_slow_link_is_no_failure() {
+fn a_slow_link_is_no_failure_and_the_receiver_is_told_how_long_a_parcel_has_queued() {
     for value_bytes in [128 << 10, 1 << 20] {
-        let network = &Slow::new(value_bytes, 0);
-        let link = Link { network, from: 0, to: 1, sender: REGION, receiver: REGION, has_parcels: false };
-        assert_eq!(network.run(link.replicate_from(0, Until::CaughtUp, &|_| {})), Some(Ok(())));
-    }
-}
-
-#[test]
-fn a_receiver_is_told_how_long_a_parcel_has_queued_unless_its_leader_is_older() {
-    for older_from in [0, 500_000, 501_000, Timestamp::MAX] {
-        let network = &Slow::new(128 << 10, older_from);
-        let link = Link { network, from: 0, to: 1, sender: REGION, receiver: REGION, has_parcels: true };
-        assert_eq!(network.run(link.replicate_from(0, Until::Dropped, &|_| {})), None);
-        assert_eq!(*network.lag_ms.lock().unwrap() > 20_000, older_from > 0);
+        let network = &Slow::new(value_bytes);
+        let link = Link { network, from: 0, to: 1, sender: REGION, receiver: REGION };
+        let position = Mutex::new(0);
+        let merged = |merged| *position.lock().unwrap() = merged;
+        assert_eq!(network.run(link.replicate_from(0, Until::Dropped, &merged)), None);
+        assert_eq!(*position.lock().unwrap(), PAGES);
+        assert!(*network.lag_ms.lock().unwrap() > 20_000);
     }
 }

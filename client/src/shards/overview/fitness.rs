@@ -159,11 +159,9 @@ impl Side<'_> {
         })
     }
 
-    /// Returns an objection if applications send batches across slots. Each node counts those while it leads. Release
-    /// 0.1.3 gives the count only in the leader's report.
+    /// Returns an objection if applications send batches across slots. Each node counts those while it leads.
     fn batch_objection(&self) -> Option<String> {
-        let counted: u64 = self.nodes.iter().flatten().map(|node| node.usage.batches_across_slots).sum();
-        let batches = counted.max(self.seen.report.batches_across_slots);
+        let batches: u64 = self.nodes.iter().flatten().map(|node| node.usage.batches_across_slots).sum();
         (batches > 0 && self.seen.state()?.owned == Slots::all()).then(|| {
             format!(
                 "applications have sent batches across slots ({batches} since the nodes have started), and these fail \

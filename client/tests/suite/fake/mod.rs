@@ -18,6 +18,7 @@ use std::time::Duration;
 use futures_lite::future::block_on;
 use quorate_client::Client;
 use quorate_protocol::handshake::{Hello, HelloRefusal, Limits, NodeAddress, Reply, Welcome};
+use quorate_protocol::health::Health;
 use quorate_protocol::request::{
     Expected, Mutation, Operation, Request, SessionSequence, Token, Write as Change,
 };
@@ -26,7 +27,7 @@ use quorate_protocol::response::{
     Receipt, Refusal, Response, Role, Status, Versioned, WriteResult,
 };
 use quorate_protocol::{
-    Durability, Leadership, NodeId, Quorums, VERSION, extension, frame, limits, parse, shard,
+    Durability, Incarnation, Leadership, NodeId, Quorums, VERSION, extension, frame, limits, parse, shard,
 };
 use rustix::net::{self, AddressFamily, SocketType};
 
@@ -135,7 +136,7 @@ impl Peer {
     /// Returns the id of the next request, and what `look` returns for it.
     pub(crate) fn request<T>(&mut self, look: impl FnOnce(&Operation<'_>) -> T) -> (u64, T) {
         let body = self.frame().expect("a request");
-        let request = parse::<Request<'_>>(&body).unwrap();
+        let request = plain(&body).expect("a plain request");
         (request.id, look(&request.operation))
     }
 
@@ -147,15 +148,10 @@ impl Peer {
 
     /// Takes the next request, which must be a write. Returns its id, and its number in a session.
     pub(crate) fn write(&mut self) -> (u64, Option<SessionSequence>) {
-        use extension::Operation::WriteSlots;
-        let body = self.frame().expect("a request");
-        match (parse(&body), parse(&body)) {
-            (Ok(Request { id, operation: Operation::Write { options, .. }, .. }), _)
-            | (_, Ok(extension::Request { id, operation: WriteSlots { options, .. }, .. })) => {
-                (id, options.session)
-            }
+        self.request(|operation| match operation {
+            Operation::Write { options, .. } => options.session,
             other => panic!("{other:?} is no write"),
-        }
+        })
     }
 
     /// Takes the next request, which must be a watch. Returns its id, and the index after which it continues.
@@ -164,12 +160,6 @@ impl Peer {
             Operation::Watch { after, .. } => after.map(|after| after.index),
             other => panic!("{other:?} is no watch"),
         })
-    }
-
-    /// Refuses the next request, which must be an extension, as the nodes of older releases do.
-    pub(crate) fn refuse_extension(&mut self) {
-        let id = extension_id(&self.frame().expect("a request"));
-        self.answer(id, unsupported());
     }
 
     /// Answers the next request, whatever it is.
@@ -402,11 +392,13 @@ pub(crate) fn store() -> String {
             let mut out = Vec::new();
             while let Some(body) = peer.frame() {
                 let (last, data) = &mut *state.lock().unwrap();
-                let (id, outcome) = match parse::<Request<'_>>(&body) {
-                    Ok(request) => (request.id, carry_out(&request.operation, last, data)),
-                    Err(_) => (extension_id(&body), unsupported()),
-                };
-                frame::encode(&Response { id, outcome }, &mut out);
+                match plain(&body) {
+                    Some(Request { id, operation, .. }) => {
+                        let outcome = carry_out(&operation, is_reverse_scan(&body), last, data);
+                        frame::encode(&Response { id, outcome }, &mut out)
+                    }
+                    None => describe_node(&body, &mut out),
+                }
                 if !peer.has_frame() {
                     peer.raw(&out);
                     out.clear();
@@ -416,7 +408,12 @@ pub(crate) fn store() -> String {
     })
 }
 
-fn carry_out<'a>(operation: &Operation<'_>, last: &mut u64, data: &'a mut Data) -> Outcome<'a> {
+fn carry_out<'a>(
+    operation: &Operation<'_>,
+    is_reverse: bool,
+    last: &mut u64,
+    data: &'a mut Data,
+) -> Outcome<'a> {
     let token = Token { term: 1, index: *last };
     match operation {
         Operation::Get { key, .. } => Outcome::Value {
@@ -424,7 +421,9 @@ fn carry_out<'a>(operation: &Operation<'_>, last: &mut u64, data: &'a mut Data) 
             value: data.get(*key).map(|(revision, value)| Versioned { revision: *revision, value }),
         },
         Operation::Scan { range, items_max, .. } => {
-            let mut inside = data.range(range.start.to_vec()..).filter(|(key, _)| range.end.includes(key));
+            let inside = data.range(range.start.to_vec()..).filter(|(key, _)| range.end.includes(key));
+            let mut inside: Box<dyn Iterator<Item = _>> =
+                if is_reverse { Box::new(inside.rev()) } else { Box::new(inside) };
             let item = |(key, (revision, value)): (&'a Vec<u8>, &'a (u64, Vec<u8>))| Item {
                 key,
                 versioned: Versioned { revision: *revision, value },
@@ -447,13 +446,47 @@ fn carry_out<'a>(operation: &Operation<'_>, last: &mut u64, data: &'a mut Data) 
             Outcome::Written { receipt: receipt(*last), result: WriteResult::Applied { existed: 0 } }
         }
         Operation::Cancel { .. } => Outcome::Pong,
-        Operation::Watch { .. } | Operation::Members | Operation::Configure(_) | Operation::Warnings => {
-            unsupported()
-        }
+        Operation::Warnings => Outcome::Warnings(""),
+        Operation::Watch { .. } | Operation::Members | Operation::Configure(_) => unsupported(),
     }
 }
 
-/// The fake is like a server of an older release, which does not know some requests.
+/// Parses a request. A scan, a watch or a write of the extension becomes its plain counterpart, whose
+/// answers a client takes for it, too. Returns none for the other requests of the extension.
+pub(crate) fn plain(body: &[u8]) -> Option<Request<'_>> {
+    use extension::Operation::{Scan, Watch, WriteSlots};
+    let Ok(extension::Request { id, deadline_ms, operation, .. }) = parse(body) else {
+        return parse(body).ok();
+    };
+    let operation = match operation {
+        Scan { consistency, range, items_max, .. } => Operation::Scan { consistency, range, items_max },
+        Watch { range, after } => Operation::Watch { range, after },
+        WriteSlots { options, write: extension::Write::Batch(mutations) } => {
+            Operation::Write { options, write: Change::Batch(mutations) }
+        }
+        _ => return None,
+    };
+    Some(Request { id, deadline_ms, operation })
+}
+
+pub(crate) fn is_reverse_scan(body: &[u8]) -> bool {
+    let operation = parse::<extension::Request<'_>>(body).map(|request| request.operation);
+    matches!(operation, Ok(extension::Operation::Scan { reverse: true, .. }))
+}
+
+/// Answers the questions of the extension about the node, as a healthy one does. Refuses all other requests.
+pub(crate) fn describe_node(body: &[u8], out: &mut Vec<u8>) {
+    use extension::{Operation, Outcome};
+    let extension::Request { id, operation, .. } = parse(body).unwrap();
+    let outcome = match operation {
+        Operation::Health => Outcome::Health(Health::new(Incarnation(1), Vec::new(), Vec::new())),
+        Operation::Timings => Outcome::Timings(Box::default()),
+        Operation::Release => Outcome::Release(env!("CARGO_PKG_VERSION")),
+        _ => return frame::encode(&Response { id, outcome: unsupported() }, out),
+    };
+    frame::encode(&extension::Response::new(id, outcome), out);
+}
+
 pub(crate) fn extension_id(body: &[u8]) -> u64 {
     parse::<extension::Request<'_>>(body).unwrap().id
 }

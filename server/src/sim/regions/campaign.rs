@@ -37,7 +37,6 @@ const EVENTS: &[&str] = &[
     "sweeps",
     "purges",
     "renewals",
-    "pages of release 0.1.2",
     "earlier copies that are found",
     "regions that are removed by force while they run",
     "regions that hand over their writes",

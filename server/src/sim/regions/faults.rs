@@ -6,7 +6,7 @@ use std::rc::Rc;
 use quorate_protocol::extension::{self, Operation};
 use quorate_protocol::region::{Page, Request, Step};
 use quorate_protocol::response::Refusal;
-use quorate_protocol::{Incarnation, parse, reason};
+use quorate_protocol::{Incarnation, parse};
 
 use super::{SITES, World, at, some_site};
 use crate::disk::simulated::SimDisk;
@@ -80,9 +80,6 @@ impl World {
         let Operation::Region(request) = &mut whole.operation else { return Ok(()) };
         let site = self.machines[host].cluster;
         match &mut **request {
-            Request::Step(step) if step.upgrades() && now() < self.habits.upgrades[at(site)] => {
-                return Err(reason::unknown_operation());
-            }
             Request::Step(Step::Deliver(parcel)) | Request::Deliver { parcel, .. } => {
                 // The replicator sends a refused parcel again, so later ones overtake it.
                 if now() < self.deaf_until[at(site)] || self.is_faulty && one_in(50) {
@@ -96,9 +93,7 @@ impl World {
                 }
                 self.keep_step(host, bytes.clone());
             }
-            Request::Step(Step::Merge(_) | Step::Learn(_) | Step::Dismiss(_)) => {
-                self.keep_step(host, bytes.clone())
-            }
+            Request::Step(Step::Learn(_) | Step::Dismiss(_)) => self.keep_step(host, bytes.clone()),
             // Each comparison is a chance for a false alarm.
             Request::Fetch { compares, .. } => {
                 *compares = true;

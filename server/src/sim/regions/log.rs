@@ -156,7 +156,6 @@ impl Log {
             }
             Request::Time => Answer::Time(self.now),
             Request::Deliver { parcel, .. } => self.answer(Request::Step(Step::Deliver(parcel)))?,
-            Request::Read { to, after, .. } => Answer::Page(self.store.page(self.own(), to, after)),
             Request::Fetch { to, after, compares, .. } => {
                 Answer::Parcel(self.store.parcel(self.own(), to, after, self.now, compares))
             }

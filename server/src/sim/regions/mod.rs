@@ -101,8 +101,6 @@ struct Habits {
     has_absence: bool,
     /// Whether some leaderless writes reach only one member, and no exchange spreads them during the faults.
     has_partial_writes: bool,
-    /// Until then, each region goes by the rules of release 0.1.2.
-    upgrades: [Moment; REGIONS],
 }
 
 impl Scenario for Regions {
@@ -194,7 +192,6 @@ fn run(faulty: Moment) {
         fills_memory: one_in(if has_absence { 2 } else { 4 }),
         has_absence,
         has_partial_writes: !has_absence && one_in(4),
-        upgrades: [one_in(4); REGIONS].map(|is_late| if is_late { below(faulty) } else { 0 }),
     };
     note(|| format!("{habits:?}"));
     if habits.fills_memory {

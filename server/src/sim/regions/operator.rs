@@ -99,8 +99,8 @@ impl Operator {
         let add = async |regions: Regions| {
             let named = SITES.map(|site| (name(site), world(|world| world.client_addresses(site))));
             let mut regions = regions.keep_tombstones(Duration::from_millis(habits.keep_ms));
-            // Renewals need this setting, which release 0.1.2 lacks.
-            if habits.fills_memory && habits.upgrades.iter().all(|upgrade| *upgrade <= now()) {
+            // Renewals need this setting.
+            if habits.fills_memory {
                 regions = regions.conditions(Conditions::Local);
             }
             regions.add(named.into(), Some(PREFIX)).await

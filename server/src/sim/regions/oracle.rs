@@ -294,10 +294,7 @@ impl Oracle {
                 let held = &mut self.logs[host].keys[number_of(&version.key)];
                 held.written = held.written.max(Some(rank(version)));
             }
-            (Step::Merge(page), Applied::Region(Outcome::Merged(merged))) => {
-                count("pages of release 0.1.2");
-                self.merged(host, page, merged);
-            }
+            (Step::Merge(page), Applied::Region(Outcome::Merged(merged))) => self.merged(host, page, merged),
             (Step::Deliver(parcel), Applied::Region(Outcome::Merged(merged))) => {
                 self.merged(host, &parcel.page, merged)
             }

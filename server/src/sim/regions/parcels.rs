@@ -264,7 +264,7 @@ fn an_earlier_copy_that_is_the_last_region_is_not_told_to_delete_its_keys() {
 }
 
 #[test]
-fn an_upgraded_region_knows_that_an_older_replicator_sends_to_it() {
+fn an_upgraded_region_knows_whether_it_gets_pages_or_parcels() {
     let [eu, mut us] = upgraded();
     us.step(Step::Merge(eu.page(&us, 0)));
     assert!(us.own().gets_pages(0));
@@ -286,7 +286,7 @@ fn lag_is_a_problem_in_both_directions_and_after_the_clock_was_set_back() {
 }
 
 #[test]
-fn a_conflict_counts_only_if_something_is_lost_once_no_replica_can_be_older() {
+fn a_conflict_counts_only_if_something_is_lost_once_the_region_is_upgraded() {
     let conflicts = |mut logs: [Log; 2], values: [Option<&str>; 2]| {
         logs.iter_mut().zip(values).for_each(|(log, value)| log.write(value));
         exchange_all(&mut logs);

@@ -279,6 +279,21 @@ fn a_cluster_that_has_left_unknown_to_the_others_does_not_get_its_old_seat() {
 }
 
 #[test]
+fn a_replicator_upgrades_both_regions_and_goes_on_where_their_pages_have_ended() {
+    let mut logs = regions::<2>();
+    logs[0].write(Some("in a page"));
+    exchange_all(&mut logs);
+    logs[0].write(Some("in a parcel"));
+    assert_eq!(logs.each_ref().map(|log| log.own().is_upgraded()), [false; 2]);
+    let network = Waiting::default();
+    network.finish(pin!(replicate(&network, (0, 1), Until::CaughtUp, &|_| {})), &mut logs, &[0, 1]).unwrap();
+    assert_eq!(
+        logs.each_ref().map(|log| (log.own().is_upgraded(), log.value())),
+        [(true, Some("in a parcel")); 2]
+    );
+}
+
+#[test]
 fn a_replicator_ends_if_its_sender_is_replaced_as_positions_begin_again() {
     let (mut logs, network) = (upgraded(), Waiting::default());
     let mut replicator = pin!(replicate(&network, (0, 1), Until::Dropped, &|_| {}));

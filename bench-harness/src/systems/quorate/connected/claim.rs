@@ -5,7 +5,7 @@
 //! that the harness has not set itself is never overwritten.
 
 use anyhow::{Context, bail, ensure};
-use quorate_client::{Client, Error, LockGuard, Refusal};
+use quorate_client::{Client, Error, LockGuard};
 
 use super::PATIENCE;
 use crate::systems::quorate::nodes::Nodes;
@@ -16,8 +16,7 @@ const LOCK: &str = "bench-quorum-lock";
 pub const ORIGINAL: &str = "bench-quorum";
 
 pub(super) struct Claim {
-    /// None if the cluster is too old for locks. The key with the original n then keeps other harnesses out.
-    lock: Option<LockGuard>,
+    lock: LockGuard,
     original: u8,
     /// The revision of the key that holds the original write quorum.
     revision: u64,
@@ -27,38 +26,27 @@ impl Claim {
     pub(super) async fn take(nodes: &mut Nodes) -> anyhow::Result<Self> {
         const TAKEN: &str = "another harness changes the quorum of this cluster: wait until it has ended";
         let client = nodes.client.with_deadline(PATIENCE);
-        let lock = match client.lock(LOCK).try_once().await {
-            Err(Error::Refused(Refusal::Unsupported(_))) => None,
-            locked => Some(locked?.ok().context(TAKEN)?),
-        };
+        let lock = client.lock(LOCK).try_once().await?.ok().context(TAKEN)?;
         let noted = async {
             let original = quorum(nodes).await?;
             ensure!(nodes.quorum == Some(original), "n has just been changed: run the harness again");
             if let Some(advice) = left_behind(&client, original).await? {
                 bail!(advice);
             }
-            let note = client.set(ORIGINAL, original.to_string());
-            let written = match lock {
-                Some(_) => note.await?,
-                None => note
-                    .if_absent()
-                    .await?
-                    .ok()
-                    .with_context(|| format!("{TAKEN}, or run 'quorate delete {ORIGINAL}'"))?,
-            };
+            let written = client.set(ORIGINAL, original.to_string()).await?;
             Ok((original, written.revision()))
         };
         match noted.await {
             Ok((original, revision)) => Ok(Self { lock, original, revision }),
             Err(error) => {
-                release(lock).await;
+                let _ = lock.release().await; // It expires otherwise.
                 Err(error)
             }
         }
     }
 
     pub(super) fn is_held(&self) -> bool {
-        self.lock.as_ref().is_none_or(LockGuard::is_held)
+        self.lock.is_held()
     }
 
     /// Gives the cluster its original n. Fails, and leaves n as it is, if somebody else has chosen a third one.
@@ -81,13 +69,7 @@ impl Claim {
     }
 
     pub(super) async fn release(self) {
-        release(self.lock).await;
-    }
-}
-
-async fn release(lock: Option<LockGuard>) {
-    if let Some(lock) = lock {
-        let _ = lock.release().await; // It expires otherwise.
+        let _ = self.lock.release().await; // It expires otherwise.
     }
 }
 

@@ -14,9 +14,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use quorate_client::load::{KeyPrefix, Record};
-use quorate_client::{Client, Error, Refusal};
-use quorate_command_line::message;
-use quorate_protocol::limits;
 use quorate_protocol::shard::Slots;
 
 pub use claim::{ORIGINAL, left_behind};
@@ -81,7 +78,7 @@ impl Connected {
         room::check(&found, case).await?;
         let keys = Keys { prefix: prefix(found.slots.as_ref())?, expiry: Some(Instant::now()) };
         let mut nodes = Nodes::new(found.members.clone(), found.leader, found.quorums.quorum(), keys)?;
-        nodes.keys.expiry = expiry(&nodes, case, load_time).await?;
+        nodes.keys.expiry = Some(expiry(&nodes, case, load_time).await?);
         let receipts = case.receipts.then(|| Receipts::new(&found));
         let claim = if access.may_change_quorum { Some(Claim::take(&mut nodes).await?) } else { None };
         Ok(Self {
@@ -193,28 +190,20 @@ fn prefix(slots: Option<&Slots>) -> anyhow::Result<KeyPrefix> {
     Ok(KeyPrefix::new(&prefix.expect("the draws do not end"))?)
 }
 
-/// Makes a first write, and returns when the keys may expire. None if the cluster is too old for a TTL.
-async fn expiry(nodes: &Nodes, case: &Case, load_time: Duration) -> anyhow::Result<Option<Instant>> {
+/// Makes a first write, and returns when the keys may expire.
+async fn expiry(nodes: &Nodes, case: &Case, load_time: Duration) -> anyhow::Result<Instant> {
     let (client, began) = (nodes.client.with_deadline(PATIENCE), Instant::now());
     let (key, value) = (nodes.keys.of_probe("first"), vec![0; case.load.value_bytes.max as usize]);
-    match nodes.keys.set(&client, &key, value).await {
-        Err(Error::Refused(Refusal::Unsupported(_))) => {
-            let prefix = nodes.keys.prefix;
-            message::say(
-                "warning",
-                format!(
-                    "this cluster has no TTLs: if the harness is killed, delete the keys that begin with {prefix}"
-                ),
-            );
-            return Ok(None);
-        }
-        written => written.context("the harness cannot write its keys, which begin with bench-")?,
-    };
+    nodes
+        .keys
+        .set(&client, &key, value)
+        .await
+        .context("the harness cannot write its keys, which begin with bench-")?;
     let rounds = if case.is_filled() { case.load.keys.div_ceil(case.fill_in_flight()) } else { 0 };
     let fill = began.elapsed().mul_f64(rounds as f64 * FILL_SLOWDOWN);
     client.delete(&key).await?;
     client.get(&key).await.context("the harness cannot read its keys, which begin with bench-")?;
-    Ok(Some(Instant::now() + fill + load_time + TTL_MIN))
+    Ok(Instant::now() + fill + load_time + TTL_MIN)
 }
 
 impl RunningSystem for Connected {
@@ -276,23 +265,12 @@ impl RunningSystem for Connected {
     fn end(mut self: Box<Self>) -> Pending<'static, ()> {
         Box::pin(async move {
             let restored = self.restore().await;
-            let Keys { prefix, expiry } = self.nodes.keys;
-            let removed = remove_keys(&self.nodes.client.with_deadline(PATIENCE), &prefix).await;
+            let prefix = self.nodes.keys.prefix;
+            let removed = self.nodes.client.with_deadline(PATIENCE).delete_prefix(prefix.as_bytes()).await;
             restored?;
-            let until = if expiry.is_some() { " until they expire" } else { "" };
-            removed.with_context(|| format!("keys that begin with {prefix:?} remain in the cluster{until}"))
+            removed.map(drop).with_context(|| {
+                format!("keys that begin with {prefix:?} remain in the cluster until they expire")
+            })
         })
     }
-}
-
-/// Deletes all keys with this prefix in batches, as older releases lack `delete_prefix`.
-async fn remove_keys(client: &Client, prefix: &KeyPrefix) -> anyhow::Result<()> {
-    let mut scan =
-        client.scan(quorate_client::prefix(prefix.as_bytes())).items_per_page(limits::BATCH_MUTATIONS_MAX);
-    while let Some(page) = scan.next_page().await.transpose()? {
-        if !page.items.is_empty() {
-            client.batch_of(page.items.iter().map(|item| client.delete(&item.key))).await?;
-        }
-    }
-    Ok(())
 }

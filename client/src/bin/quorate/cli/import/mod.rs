@@ -55,7 +55,7 @@ const BATCH_LINES_MAX: usize = 256;
 const FLIGHTS_MAX: usize = 256;
 
 /// The most writes in flight, as each costs far more than its bytes. Each line is a write while the client does not
-/// know its shard, or if that runs an older release.
+/// know its shard.
 const WRITES_MAX: usize = 8 * BATCH_LINES_MAX;
 
 /// Writes the lines of the input to the cluster. Stops early if a line cannot be read, a batch cannot be

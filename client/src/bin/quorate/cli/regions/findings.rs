@@ -67,12 +67,6 @@ pub(super) struct Lag<'a> {
 
 pub(super) enum Problem<'a> {
     State(&'a Region, State<'a>),
-    /// The region's replicator runs an older release, although both of its ends are upgraded.
-    OlderReplicator(&'a Region),
-    Lag {
-        region: &'a Region,
-        behind: &'a Region,
-    },
     Clock(&'a Region),
     /// A problem that the region has found itself.
     Reported(&'a Region, &'a health::Problem),
@@ -84,7 +78,6 @@ pub(super) enum Problem<'a> {
 }
 
 pub(super) enum Note<'a> {
-    NotUpgraded(&'a Region),
     LocalConditions(&'a Region),
     StampsAhead { region: &'a Region, ms: u64 },
     NoWrites,
@@ -100,8 +93,7 @@ impl<'a> Findings<'a> {
         let rows: Vec<_> = reports.iter().map(row).collect();
 
         let mut problems: Vec<_> = rows.iter().filter_map(Row::problem_of_state).collect();
-        problems.extend(reports.iter().filter_map(|listed| older_replicator(listed, reports)));
-        problems.extend(rows.iter().flat_map(Row::problems_of_figures));
+        problems.extend(rows.iter().filter_map(Row::problem_of_clock));
         let mut reported: Vec<_> = rows.iter().flat_map(Row::reported_problems).collect();
         // The lag of one region may follow from a problem of another, and the kinds are declared with the causes first.
         reported.sort_by_key(|(_, problem)| problem.kind as u8);
@@ -141,18 +133,9 @@ impl<'a> Row<'a> {
         }
     }
 
-    fn problems_of_figures(&self) -> Vec<Problem<'a>> {
-        let Some(figures) = &self.figures else { return Vec::new() };
-        let mut problems = Vec::new();
-        // A region on release 0.1.2 reports no problems, so its lag is checked here.
-        if self.state == State::Serving && figures.survey.problems.is_empty() {
-            let late = figures.lags.iter().filter(|lag| lag.ms.is_none_or(|ms| ms > LAG_MS_MAX));
-            problems.extend(late.map(|lag| Problem::Lag { region: self.region, behind: lag.behind }));
-        }
-        if figures.clock_ahead_ms.unsigned_abs() > AHEAD_MAX / 1000 {
-            problems.push(Problem::Clock(self.region));
-        }
-        problems
+    fn problem_of_clock(&self) -> Option<Problem<'a>> {
+        let skew_ms = self.figures.as_ref()?.clock_ahead_ms.unsigned_abs();
+        (skew_ms > AHEAD_MAX / 1000).then_some(Problem::Clock(self.region))
     }
 
     fn reported_problems(&self) -> Vec<(&'a Region, &'a health::Problem)> {
@@ -165,12 +148,8 @@ impl<'a> Row<'a> {
     }
 
     fn notes(&self) -> Vec<Note<'a>> {
-        let Some(Figures { survey, lags, .. }) = &self.figures else { return Vec::new() };
+        let Some(Figures { survey, .. }) = &self.figures else { return Vec::new() };
         let mut notes = Vec::new();
-        // A region without others has no replicator that would upgrade it.
-        if !survey.is_upgraded && !lags.is_empty() {
-            notes.push(Note::NotUpgraded(self.region));
-        }
         if survey.conditions == Conditions::Local {
             notes.push(Note::LocalConditions(self.region));
         }
@@ -224,17 +203,6 @@ fn has_lost_its_seat(listed: &RegionReport, all: &[RegionReport], roster: &Roste
     let copies = all.iter().filter_map(|other| Some(&other.report.as_ref().ok()?.state.as_ref()?.roster));
     let seat = usize::from(listed.occupant.seat);
     copies.filter(|copy| copy.id == roster.id).any(|copy| copy.turns()[seat] > listed.occupant.turn)
-}
-
-fn older_replicator<'a>(sender: &'a RegionReport, all: &[RegionReport]) -> Option<Problem<'a>> {
-    if !sender.survey.as_ref()?.is_upgraded {
-        return None;
-    }
-    // Between upgraded regions, a current replicator sends parcels instead of pages.
-    let seat = usize::from(sender.occupant.seat);
-    let mut surveys = all.iter().filter_map(|listed| listed.survey.as_ref());
-    let sends_pages = surveys.any(|receiver| receiver.is_upgraded && receiver.gets_pages[seat]);
-    sends_pages.then_some(Problem::OlderReplicator(&sender.region))
 }
 
 fn mixed_conditions(all: &[RegionReport]) -> Option<Problem<'_>> {

@@ -114,15 +114,6 @@ fn state_name(state: State<'_>) -> &'static str {
 fn problem_text(problem: &Problem<'_>) -> String {
     match problem {
         Problem::State(region, state) => state_text(region, *state),
-        Problem::OlderReplicator(Region { name, .. }) => {
-            format!("the replicator of {name} compares neither data nor clocks: restart it with this release")
-        }
-        Problem::Lag { region, behind } => {
-            format!(
-                "{} lags behind {}: does `quorate regions replicate` run there?",
-                region.name, behind.name
-            )
-        }
         Problem::Clock(Region { name, .. }) => {
             format!("the clocks of {name} and of this machine differ: synchronise them with NTP")
         }
@@ -164,11 +155,6 @@ fn state_text(Region { name, addresses, .. }: &Region, state: State<'_>) -> Stri
 
 fn note_text(note: &Note<'_>) -> String {
     match note {
-        Note::NotUpgraded(Region { name, .. }) => {
-            format!(
-                "{name} follows the rules of release 0.1.2 until its nodes and its replicator are upgraded"
-            )
-        }
         Note::LocalConditions(Region { name, .. }) => format!("{name} decides conditions by its own copy"),
         Note::StampsAhead { region, ms } => format!(
             "{} has keys that a wrong clock has dated {} s ahead: in their conflicts, the later write may lose",

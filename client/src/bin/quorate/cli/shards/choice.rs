@@ -60,7 +60,7 @@ pub(in crate::cli) async fn choose(
 /// Returns a client of the one cluster that all addresses lead to. A change must not go to whichever answers first.
 async fn only_one(client: &Client) -> Result<Client, Failure> {
     let survey = match internal::survey(client, Depth::Named).await {
-        // The nodes are too old for shards, or will refuse the command in the same words.
+        // The nodes will refuse the command in the same words.
         Err(error) if error.kind() == ErrorKind::Refused => return Ok(client.clone()),
         survey => survey?,
     };

@@ -17,10 +17,8 @@ fn block(server: &str, answer: &Answer) -> String {
     let mut block = format!("\nnode {} of the cluster {:?}, {server}\n", status.node, status.cluster);
     let mut line = |label: &str, text: String| block += &wrapped(&format!("  {label:10} "), &text);
     line("release", releases::of(answer));
-    if let Some(health) = &answer.health {
-        line("directory", format!("incarnation {}", health.incarnation));
-        health.problems.iter().for_each(|problem| line("problem", problem.text.clone()));
-    }
+    line("directory", format!("incarnation {}", answer.health.incarnation));
+    answer.health.problems.iter().for_each(|problem| line("problem", problem.text.clone()));
     line("log", log(status));
     line("store", store(status));
     line("clients", clients(status));

@@ -1,4 +1,4 @@
-//! Decides whether a node may be stopped, or is up again. Nodes of earlier releases report enough for this.
+//! Decides whether a node may be stopped, or is up again.
 
 use quorate_client::{NodeId, NodeSet, Obstacle, ProblemKind, Status};
 use quorate_protocol::room::Lack;
@@ -170,7 +170,7 @@ impl<'a> ClusterView<'a> {
 
     /// Why a node takes no part in the cluster; `None` if it does.
     fn why_absent<'r>(&self, row: &'r Row<'_>) -> Option<&'r str> {
-        let Some(own) = &row.own else { return Some(row.state.text()) };
+        let Some(own) = &row.own else { return Some(row.refusal.as_deref().unwrap_or(row.state.text())) };
         let votes = own.voting && row.seen.is_none_or(|seen| seen.voting);
         let is_hung = row.obstacle() == Some(Obstacle::DiskStalled);
         if !(votes || row.is_learner)

@@ -14,12 +14,10 @@ pub(super) fn node(QueriedServer { server, answer, .. }: &QueriedServer) -> Json
             let mut status = status_json(server, &answer.status.view());
             status["release"] = json!(answer.release);
             status["warnings"] = json!(answer.warnings);
-            status["incarnation"] =
-                json!(answer.health.as_ref().map(|health| health.incarnation.to_string()));
-            let problems = answer.health.as_ref().map(|health| health.problems.iter().map(problem_json));
-            status["problems"] = problems.map_or(Json::Null, Json::from_iter);
-            status["timings"] = answer.timings.as_ref().map_or(Json::Null, timings_json);
-            status["disk_space"] = json!(answer.timings.as_ref().map(|timings| timings.space));
+            status["incarnation"] = json!(answer.health.incarnation.to_string());
+            status["problems"] = answer.health.problems.iter().map(problem_json).collect();
+            status["timings"] = timings_json(&answer.timings);
+            status["disk_space"] = json!(answer.timings.space);
             status
         }
         Err(error) => json!({ "server": server, "reached": false, "error": error.to_string() }),

@@ -56,6 +56,18 @@ struct QueriedServer {
     answer: Result<Answer, NoAnswer>,
 }
 
+impl QueriedServer {
+    /// Why the server has refused to answer, if asking again would not help.
+    fn refusal(&self) -> Option<String> {
+        match &self.answer {
+            Err(NoAnswer::Failed(error @ Error::Refused(_))) if error.kind() == ErrorKind::Refused => {
+                Some(error.to_string())
+            }
+            _ => None,
+        }
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 enum NoAnswer {
     #[error(transparent)]
@@ -78,17 +90,14 @@ struct Answer {
     is_outside: bool,
     /// What is wrong with the node's machine, although the node works.
     warnings: Vec<String>,
-    /// `None` if the node runs a release before 0.1.2.
-    health: Option<Health>,
-    /// `None` if the node runs a release before 0.1.4.
-    timings: Option<Timings>,
-    /// `None` if the node runs a release before 0.1.6.
-    release: Option<String>,
+    health: Health,
+    timings: Timings,
+    release: String,
 }
 
 impl Answer {
     fn problem(&self, kind: ProblemKind) -> Option<&Problem> {
-        self.health.as_ref()?.problem(kind)
+        self.health.problem(kind)
     }
 
     /// Whether the node began a second cluster, and has stopped. Its status then says nothing about the real one.
@@ -98,13 +107,13 @@ impl Answer {
 
     /// Whether `other` may be from the data directory that this node knows as `node`.
     fn may_know_as(&self, node: NodeId, other: &Self) -> bool {
-        let known = self.health.as_ref().and_then(|health| match self.status.view().node == node {
-            true => Some(health.incarnation),
-            false => Some(health.reached.iter().find(|member| member.node == node)?.incarnation),
-        });
-        let is_same =
-            known.zip(other.health.as_ref()).is_none_or(|(known, health)| known == health.incarnation);
-        other.status.view().node == node && is_same
+        let known = match self.status.view().node == node {
+            true => Some(self.health.incarnation),
+            false => {
+                self.health.reached.iter().find(|member| member.node == node).map(|member| member.incarnation)
+            }
+        };
+        other.status.view().node == node && known.is_none_or(|known| known == other.health.incarnation)
     }
 }
 
@@ -235,6 +244,9 @@ async fn ask(server: String, builder: Builder, timeout: Duration) -> (QueriedSer
             let reason = format!("{error}{}", token::advice(&error));
             refusal = match error {
                 _ if error.kind() != ErrorKind::Refused => None,
+                Error::Refused(Refusal::Unsupported(_)) => {
+                    Some(Failure::new(Exit::Refused, format!("{server}: {reason}")))
+                }
                 Error::Refused(_) | Error::Explained(_) => Some(Failure::new(Exit::Refused, reason)),
                 // Scripts expect the exit code `Later` whenever no node has reported its status.
                 Error::HelloRefused { .. } => Some(Failure::new(Exit::Later, reason)),
@@ -252,18 +264,11 @@ async fn answer(builder: Builder) -> Result<Answer, Error> {
     // All requests together keep to the time limit of the command.
     let mut deadline = Deadline::after(client.deadline());
     let status = client.status(false).await?;
-    // Release 0.1.0 knows none of these requests, and 0.1.1 only the first.
-    let warnings = supported(client.with_deadline(deadline.refresh()).warnings().await)?;
-    let (health, timings, release) = match warnings {
-        Some(_) => {
-            let client = client.with_deadline(deadline.refresh());
-            let state = future::zip(client.health(), client.timings());
-            let ((health, timings), release) = future::zip(state, internal::release(&client)).await;
-            (supported(health)?, supported(timings)?, supported(release)?)
-        }
-        None => (None, None, None),
-    };
-    let members = match health.as_ref().is_some_and(has_stopped) {
+    let client = client.with_deadline(deadline.refresh());
+    let problems = future::try_zip(client.warnings(), client.health());
+    let facts = future::try_zip(client.timings(), internal::release(&client));
+    let ((warnings, health), (timings, release)) = future::try_zip(problems, facts).await?;
+    let members = match has_stopped(&health) {
         true => None, // Such a node would refuse the request.
         false => configuration(&client.with_deadline(deadline.refresh()), &status).await,
     };
@@ -271,17 +276,7 @@ async fn answer(builder: Builder) -> Result<Answer, Error> {
     let learners = learners.map(|member| member.node).collect();
     let is_outside = members.is_some_and(|members| members.member(status.view().node).is_none());
     let (cluster, nodes) = client.known_nodes();
-    Ok(Answer {
-        status,
-        cluster,
-        nodes,
-        learners,
-        is_outside,
-        warnings: warnings.unwrap_or_default(),
-        health,
-        timings,
-        release,
-    })
+    Ok(Answer { status, cluster, nodes, learners, is_outside, warnings, health, timings, release })
 }
 
 /// Whether a node neither serves nor votes, because its data is not that of the cluster.
@@ -289,16 +284,7 @@ fn has_stopped(health: &Health) -> bool {
     [ProblemKind::Outvoted, ProblemKind::SecondCluster].into_iter().any(|kind| health.problem(kind).is_some())
 }
 
-/// Returns none if the node does not know the request. Any other error stays one, as it may hide a problem.
-fn supported<T>(answer: Result<T, Error>) -> Result<Option<T>, Error> {
-    match answer {
-        Err(Error::Refused(Refusal::Unsupported(_))) => Ok(None),
-        answer => answer.map(Some),
-    }
-}
-
-/// Returns the members that a node knows. Asks the node for them only if some node may not vote. Returns none
-/// if the node runs an older release, in which the members never change.
+/// Returns the members that a node knows. Asks the node for them only if some node may not vote.
 async fn configuration(client: &Client, status: &NodeStatus) -> Option<Configuration> {
     if !may_have_member_without_vote(&status.view()) {
         return None;

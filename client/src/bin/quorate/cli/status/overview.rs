@@ -19,7 +19,7 @@ use super::super::exit::{Exit, Failure};
 use super::super::safety::{count, numbered};
 use super::super::shards::{move_json, move_words};
 use super::summary::{self, answers};
-use super::{COLUMNS, QueriedServer, details, releases, supported, survey, wrapped};
+use super::{COLUMNS, QueriedServer, details, releases, survey, wrapped};
 
 /// The nodes of this many shards are asked at once. Each node takes a connection.
 const SHARDS_AT_ONCE: usize = 64;
@@ -120,8 +120,7 @@ pub(in crate::cli) async fn show_shards(
     client: &Client,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let found = supported(internal::survey(client, Depth::Full).await)?;
-    let found = found.unwrap_or_else(|| Survey::new(Vec::new(), Vec::new()));
+    let found = internal::survey(client, Depth::Full).await?;
     let number = found.seen.first().map_or(1, ClusterReport::shard);
     let overview = Overview::ask(arguments, token, found).await;
     let text = match (arguments.format, number) {
@@ -141,7 +140,7 @@ impl Overview {
         token: Option<&str>,
         nodes: &[QueriedServer],
     ) -> Option<Self> {
-        answers(nodes).find(|answer| answer.health.is_some() && answer.cluster.is_some())?;
+        answers(nodes).find(|answer| answer.cluster.is_some())?;
         // A follower would send the question to its leader, which has just failed to answer.
         let can_tell =
             |status: quorate_client::Status<'_>| status.role == Role::Leader || status.leader.is_none();

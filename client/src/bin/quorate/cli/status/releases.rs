@@ -8,9 +8,8 @@ use super::super::safety::nodes as nodes_words;
 use super::summary::answers;
 use super::{Answer, QueriedServer, wrapped};
 
-/// The release of a node. Earlier nodes do not report theirs.
 pub(super) fn of(answer: &Answer) -> String {
-    answer.release.as_ref().map_or("0.1.5 or earlier".into(), |release| release.escape_debug().to_string())
+    answer.release.escape_debug().to_string()
 }
 
 pub(super) fn differ<'a>(asked: impl IntoIterator<Item = &'a QueriedServer>) -> bool {

@@ -21,9 +21,11 @@ pub(super) struct Row<'a> {
     pub(super) is_named: bool,
     /// The status that the node itself reports.
     pub(super) own: Option<Status<'a>>,
-    /// The health that the node itself reports. Releases before 0.1.2 report none.
+    /// The health that the node itself reports.
     pub(super) health: Option<&'a Health>,
     pub(super) timings: Option<&'a Timings>,
+    /// Why the node has refused to report, if asking again would not help.
+    pub(super) refusal: Option<String>,
     has_slow_disk: bool,
     /// Whether this node is the likely cause of a slow link.
     has_slow_link: bool,
@@ -77,12 +79,12 @@ pub(super) fn rows<'a>(servers: &[&'a QueriedServer], leader: Option<&'a Answer>
             Some(leader) => !is_leader_or_its_follower(leader, answer),
             None => answer.is_outside && !answers().any(|other| knows_as_later_member(other, answer)),
         };
-        let (own, health) = (answer.status.view(), answer.health.as_ref());
+        let own = answer.status.view();
         Some(Row {
             id: Some(own.node),
             own: Some(own),
-            health,
-            timings: answer.timings.as_ref(),
+            health: Some(&answer.health),
+            timings: Some(&answer.timings),
             is_outside,
             ..row
         })
@@ -112,6 +114,8 @@ pub(super) fn rows<'a>(servers: &[&'a QueriedServer], leader: Option<&'a Answer>
     let stopped: NodeSet =
         rows.iter().filter(|row| row.is_second_cluster()).filter_map(|row| row.id).collect();
     for row in &mut rows {
+        row.refusal =
+            servers.iter().find(|asked| asked.server == row.server).and_then(|asked| asked.refusal());
         let Some(id) = row.id else { continue };
         row.is_refused =
             row.own.as_ref().is_some_and(|own| own.leader.is_none()) && row.reports_refusal(stopped);
@@ -130,7 +134,7 @@ pub(super) fn rows<'a>(servers: &[&'a QueriedServer], leader: Option<&'a Answer>
             let others = answer.problem(ProblemKind::Diverged).map(|problem| problem.nodes);
             !row.is_outside && others.zip(row.id).is_some_and(|(others, id)| others.contains(id))
         };
-        let link = leader.and_then(|leader| leader.health.as_ref()?.link_problem(row.id?));
+        let link = leader.and_then(|leader| leader.health.link_problem(row.id?));
         row.state = row.own_state(answers().any(differs), link.map(|problem| problem.kind), is_leader_slow);
     }
     let states: Vec<_> = rows.iter().map(|row| row.link_state(&rows)).collect();

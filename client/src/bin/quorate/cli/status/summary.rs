@@ -146,12 +146,7 @@ impl<'a> Cluster<'a> {
         }
         let line =
             |(text, nodes): (_, NodeSet)| wrapped("", &format!("{}: {text}", nodes_words(nodes.iter())));
-        let mut text: String = causes.into_iter().map(line).collect();
-        let older = self.nodes(|row| row.own.is_some() && row.health.is_none());
-        if !older.is_empty() {
-            text += &line(("an older release runs there, so a missing link may be hidden", older));
-        }
-        text
+        causes.into_iter().map(line).collect()
     }
 
     /// The numbers of the nodes whose rows meet a condition.
@@ -200,9 +195,8 @@ impl<'a> Cluster<'a> {
         if room.lack() == Lack::Checkpoint {
             return (Verdict::Unusable, format!("takes no writes: {full_disks}; {leads}"));
         }
-        // The leader learns of a follower's obstacle only with the next write. A leader of 0.1.4 refuses for a
-        // follower's lack of room, too, but does not say so. Older ones have no timings, and do not refuse.
-        let lacks_room = |other: &Row<'_>| row.timings.is_some() && other.room().own == Lack::Checkpoint;
+        // The leader learns of a follower's obstacle only with the next write.
+        let lacks_room = |other: &Row<'_>| other.room().own == Lack::Checkpoint;
         let blocked =
             self.nodes(|other| !other.is_outside && (other.obstacle().is_some() || lacks_room(other)));
         let stores = |follower: &&FollowerStatus<'_>| {

@@ -13,7 +13,7 @@ use super::super::exit::{Exit, Failure, say_for_now, say_progress};
 use super::super::{builder, node};
 use super::goal::{Goal, later};
 use super::summary::{Cluster, answers, different_clusters};
-use super::{no_answer, strangers, supported, survey};
+use super::{no_answer, strangers, survey};
 
 const POLL_PAUSE: Duration = Duration::from_millis(250);
 
@@ -82,7 +82,7 @@ async fn check_goal_once(
     // During a change, two sets of quorums count, and the status has only one.
     let leader = cluster.rows.iter().filter(|row| row.own == cluster.leader).map(|row| row.server);
     let client = builder(arguments, token).servers(leader).discover(false).connect()?;
-    if supported(client.members().await)?.is_some_and(|members| !members.settled) {
+    if !client.members().await?.settled {
         return Err(later("a change of the members or the quorum is under way"));
     }
     Ok((verdict, cluster.leader.map_or(0, |leader| leader.commit)))

@@ -198,7 +198,8 @@ async fn remove(client: &Client, name: &str, may_open: bool, is_dry: bool) -> Re
 /// one of the last two users could open the cluster together.
 async fn delete(client: &Client, key: &[u8], other: Option<&KeyValue>) -> Result<bool, Error> {
     let Some(other) = other else { return client.batch_of([client.delete(key)]).await.map(|_| true) };
-    // Older nodes take a condition only on a key that is set.
+    // A plain mutation takes a condition only on a key that is set. Steps would wait for the
+    // comparison of clocks.
     let batch = client.batch_of([client.set(&other.key, &other.value), client.delete(key)]);
     Ok(batch.only_if(&other.key, Condition::Revision(other.revision)).await?.is_ok())
 }

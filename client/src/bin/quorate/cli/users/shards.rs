@@ -2,7 +2,7 @@
 
 use quorate_client::internal::{self, Depth};
 use quorate_client::shards::overview::{FlawKind, Survey};
-use quorate_client::{Client, Error, Refusal};
+use quorate_client::{Client, Error};
 use quorate_protocol::shard::ShardId;
 use quorate_protocol::user::key_of;
 
@@ -20,10 +20,7 @@ pub(super) struct Shards<'a> {
 impl<'a> Shards<'a> {
     /// Returns none in a cluster without shards.
     pub(super) async fn find(client: &'a Client) -> Result<Option<Self>, Error> {
-        let survey = match internal::survey(client, Depth::Full).await {
-            Err(Error::Refused(Refusal::Unsupported(_))) => return Ok(None),
-            survey => survey?,
-        };
+        let survey = internal::survey(client, Depth::Full).await?;
         survey.check(|flaw| flaw.kind <= FlawKind::Apart)?;
         match &survey.seen[..] {
             _ if survey.map.is_some() => Ok(Some(Self { client, survey })),

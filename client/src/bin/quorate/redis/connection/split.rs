@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use quorate_client::shards::HOME;
 use quorate_protocol::shard::{Slots, slot_of};
 
 use crate::redis::commands::{Command, Keys};
@@ -35,11 +34,8 @@ pub(super) fn divide(unit: Unit, layout: &Layout) -> (MergePlan, Vec<Unit>) {
 pub(super) fn halve(unit: Unit) -> (MergePlan, Vec<Unit>) {
     let slots: Slots = unit.keys().filter_map(|key| slot_of(key)).collect();
     let middle = slots.iter().nth(slots.len() / 2);
-    divide_beside(
-        unit,
-        &|key| Destination::Slot(HOME, (slot_of(key) >= middle).into()),
-        Destination::Anywhere,
-    )
+    // These destinations only tell the halves apart.
+    divide_beside(unit, &|key| Destination::Shard((slot_of(key) >= middle).into()), Destination::Anywhere)
 }
 
 /// Divides a unit by the destinations of its keys. A command without keys goes to the destination `beside`.

@@ -19,7 +19,7 @@ use quorate_protocol::shard::Slots;
 use super::Layout;
 use crate::redis::resp::Bytes;
 
-/// The least time that a watch gets. A node of an older release reports the position of a quiet range only once a second.
+/// The least time that a watch gets. A follower may report the position of a quiet range only once a second.
 const WATCH_TIME_MIN: Duration = Duration::from_secs(2);
 
 /// What each changed key has become; none if it is gone. The nodes' history bounds the size.

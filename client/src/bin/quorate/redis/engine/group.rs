@@ -332,20 +332,21 @@ impl Group<'_> {
     ) -> Result<Written, GroupError> {
         let user = self.user;
         let client = self.client();
-        // With shards, only `write_in_shard` may span slots. A single step does not need it, and old nodes lack it.
-        let spans_slots = sharding == Sharding::Tolerated && steps.len() > 1 && !self.layout.has_old_nodes;
+        // With shards, only `write_in_shard` may span slots. A single step does not need it.
+        let spans_slots = sharding == Sharding::Tolerated && steps.len() > 1;
         let shard = if spans_slots { self.destination.shard() } else { None };
         let written = match shard {
             Some(shard) => internal::write_in_shard(&client, steps, shard).await,
             None => internal::write_steps(&client, steps).await,
         };
-        // These two refusals show that the layout is wrong. Noting that changes it.
-        match written.as_ref().map_err(Error::reason) {
-            Err(Reason::AcrossSlots) if !self.layout.is_sharded => user.met_shards.set(Some(Instant::now())),
-            Err(Reason::Unsupported) if shard.is_some() => user.met_old_nodes.set(Some(Instant::now())),
-            _ => return Ok(written?),
+        match written {
+            // This refusal shows that the layout is wrong. Noting that changes it.
+            Err(error) if error.reason() == Reason::AcrossSlots && !self.layout.is_sharded => {
+                user.met_shards.set(Some(Instant::now()));
+                Err(GroupError::Misplaced)
+            }
+            written => Ok(written?),
         }
-        Err(GroupError::Misplaced)
     }
 
     fn check_layout(&self) -> Result<(), GroupError> {

@@ -12,7 +12,6 @@ use crate::redis::resp::Bytes;
 pub(in crate::redis) enum Destination {
     /// A cluster without shards is [`HOME`].
     Shard(ShardId),
-    Slot(ShardId, Slot),
     /// For a unit that names no key, in a sharded cluster. It runs alone.
     Anywhere,
 }
@@ -20,7 +19,7 @@ pub(in crate::redis) enum Destination {
 impl Destination {
     pub(in crate::redis) fn shard(self) -> Option<ShardId> {
         match self {
-            Self::Shard(shard) | Self::Slot(shard, _) => Some(shard),
+            Self::Shard(shard) => Some(shard),
             Self::Anywhere => None,
         }
     }
@@ -31,8 +30,6 @@ pub(in crate::redis) struct Layout {
     /// Whether what is atomic has to stay within one slot.
     pub(in crate::redis) is_sharded: bool,
     pub(super) map: Option<Arc<Map>>,
-    /// Nodes of 0.1.2 take no write for several slots of a shard.
-    pub(super) has_old_nodes: bool,
 }
 
 impl Layout {
@@ -41,11 +38,8 @@ impl Layout {
     }
 
     pub(in crate::redis) fn destination(&self, key: &[u8]) -> Destination {
-        let Some(slot) = self.is_sharded.then(|| slot_of(key)).flatten() else {
-            return Destination::Shard(self.owner(0));
-        };
-        let shard = self.owner(slot);
-        if self.has_old_nodes { Destination::Slot(shard, slot) } else { Destination::Shard(shard) }
+        let slot = if self.is_sharded { slot_of(key) } else { None };
+        Destination::Shard(self.owner(slot.unwrap_or(0)))
     }
 
     /// The destination of all these keys; none if they have several.

@@ -19,9 +19,6 @@ use crate::redis::keyspace_stats::KeyspaceStats;
 use crate::redis::scripts::Scripts;
 use crate::redis::token_state::LastCheck;
 
-/// How long the proxy remembers that nodes run an older release. Afterwards they may have been upgraded.
-const OLD_NODES_TIME: Duration = Duration::from_secs(60);
-
 /// How long the proxy assumes shards after a refused write across slots. By then the map shows any ongoing move.
 const SHARDS_TIME: Duration = Duration::from_secs(1);
 
@@ -49,7 +46,6 @@ pub(in crate::redis) struct User {
     pub(super) tickets: Tickets,
     /// When the cluster has last refused a write across slots, although the map had one owner for all.
     pub(super) met_shards: Cell<Option<Instant>>,
-    pub(super) met_old_nodes: Cell<Option<Instant>>,
     /// Only the proxy's own user may have none.
     pub(in crate::redis) token: Option<String>,
     pub(in crate::redis) created: Instant,
@@ -76,7 +72,6 @@ impl User {
             pools: Pools::default(),
             tickets: Tickets::default(),
             met_shards: Cell::default(),
-            met_old_nodes: Cell::default(),
             token: token.map(String::from),
             created: Instant::now(),
             last_check: Cell::default(),
@@ -89,7 +84,6 @@ impl User {
         Layout {
             is_sharded: self.met_shards.get().is_some_and(|at| at.elapsed() < SHARDS_TIME)
                 || map.as_deref().is_some_and(is_divided),
-            has_old_nodes: self.met_old_nodes.get().is_some_and(|at| at.elapsed() < OLD_NODES_TIME),
             map,
         }
     }

@@ -11,7 +11,7 @@ use async_io::Timer;
 use futures_lite::future;
 use quorate_client::internal::{Heritage, check_user, router};
 use quorate_client::shards::HOME;
-use quorate_client::{Error, ErrorKind, ProblemKind, Refusal};
+use quorate_client::{Error, ProblemKind, Refusal};
 use quorate_protocol::shard::{Request, ShardId};
 
 use crate::redis::engine::User;
@@ -95,20 +95,14 @@ impl User {
     /// Learns the map from a shard that has accepted the user. Fails if there is no map, and the shard waits to be added
     /// or repaired: it may then accept any token.
     async fn learn_cluster(&self, shard: ShardId, timeout: Duration) -> Result<(), Error> {
-        // Older releases refuse these requests for good. They have no shards.
-        let ignore_refusal =
-            |error: Error| if error.kind() == ErrorKind::Refused { Ok(()) } else { Err(error) };
         let router = router(&self.client);
-        router.report(shard, Request::Report, timeout).await.map(drop).or_else(ignore_refusal)?;
+        router.report(shard, Request::Report, timeout).await?;
         if router.map().is_some() {
             return Ok(());
         }
-        match self.client.with_deadline(timeout).health().await {
-            Ok(health) => match health.problem(ProblemKind::ShardWaits) {
-                Some(problem) => Err(Error::Refused(Refusal::NotReady(problem.text.clone()))),
-                None => Ok(()),
-            },
-            Err(error) => ignore_refusal(error),
+        match self.client.with_deadline(timeout).health().await?.problem(ProblemKind::ShardWaits) {
+            Some(problem) => Err(Error::Refused(Refusal::NotReady(problem.text.clone()))),
+            None => Ok(()),
         }
     }
 

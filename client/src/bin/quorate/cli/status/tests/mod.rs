@@ -6,7 +6,7 @@ mod slowness;
 
 use quorate_client::{
     Error, Health, HelloRefusal, Incarnation, NodeId, NodeSet, Obstacle, Problem, ProblemKind, Reason, Role,
-    Unreachable, internal,
+    Timings, Unreachable, internal,
 };
 use quorate_protocol::handshake::NodeAddress;
 use quorate_protocol::response::{
@@ -112,9 +112,9 @@ fn answered(status: Status<'_>) -> QueriedServer {
             learners,
             is_outside: false,
             warnings: Vec::new(),
-            health: Some(health),
-            timings: None,
-            release: Some("0.1.6".into()),
+            health,
+            timings: Timings::default(),
+            release: "0.1.8".into(),
         }),
     }
 }
@@ -136,7 +136,7 @@ pub(super) fn reported(status: Status<'_>, problems: &[(ProblemKind, u8, &str)])
     let problems = problems.iter().map(|(kind, node, text)| Problem::new(*kind, [id(*node)], *text));
     let mut asked = answered(status);
     asked.answer.as_mut().unwrap().health =
-        Some(Health::new(Incarnation(own.into()), reached.collect(), problems.collect()));
+        Health::new(Incarnation(own.into()), reached.collect(), problems.collect());
     asked
 }
 
@@ -173,6 +173,13 @@ well: node 1 leads in term 3, and all 3 nodes are up
 │ 2    ┆ 127.0.0.1:7402 ┆ follower ┆ up    ┆ none ┆ ok   │
 │ 3    ┆ 127.0.0.1:7403 ┆ follower ┆ up    ┆ none ┆ ok   │
 └──────┴────────────────┴──────────┴───────┴──────┴──────┘
+┌──────┬──────┬──────┬────────┬────────────────────┬───────────┐
+│ node ┆ rank ┆ sync ┆ commit ┆ slowest round trip ┆ disk free │
+╞══════╪══════╪══════╪════════╪════════════════════╪═══════════╡
+│ 1    ┆ fit  ┆      ┆        ┆                    ┆           │
+│ 2    ┆ fit  ┆      ┆        ┆                    ┆           │
+│ 3    ┆ fit  ┆      ┆        ┆                    ┆           │
+└──────┴──────┴──────┴────────┴────────────────────┴───────────┘
 "
     );
 }
@@ -204,7 +211,11 @@ fn a_cluster_is_not_well_if_a_link_between_followers_works_only_one_way() {
         (["up", "cannot reach node 3", "up"].map(String::from).into(), "node 2: no such name\n")
     );
     let (_, states, below) = judged(&[first(), answered(status(2)), third()]);
-    assert_eq!((&*states[2], &*below), ("not reached by node 2", "node 3: not heard\n"), "node 2 is older");
+    assert_eq!(
+        (&*states[2], &*below),
+        ("not reached by node 2", "node 3: not heard\n"),
+        "node 2 reports no problem"
+    );
 }
 
 #[test]
@@ -219,7 +230,7 @@ fn a_replaced_machine_that_is_back_has_a_row_of_its_own() {
     let mut old = reported(Status { role: Role::Candidate, leader: None, ..status(3) }, &[]);
     old.server = address(9);
     let answer = old.answer.as_mut().unwrap();
-    (answer.nodes, answer.health.as_mut().unwrap().incarnation) = (vec![(id(3), address(9))], Incarnation(9));
+    (answer.nodes, answer.health.incarnation) = (vec![(id(3), address(9))], Incarnation(9));
     let mut asked = vec![reported(status(1), &[]), reported(status(2), &[]), old];
     assert!(super::unasked(&asked).into_iter().eq([(id(3), address(3))]));
     asked.push(QueriedServer { is_named: false, ..reported(status(3), &[]) });
@@ -294,10 +305,15 @@ fn a_leader_that_differs_is_not_said_to_lead() {
 }
 
 #[test]
-fn a_node_of_an_older_release_is_said_to_report_no_links() {
-    let mut asked = [1, 2, 3].map(|node| answered(status(node)));
-    asked[2].answer.as_mut().unwrap().health = None;
-    assert_eq!(judged(&asked).2, "node 3: an older release runs there, so a missing link may be hidden\n");
+fn a_member_that_refuses_to_report_is_named_with_its_refusal() {
+    let refusal = quorate_client::Refusal::Unsupported("upgrade it".into());
+    let refusing =
+        QueriedServer { answer: Err(NoAnswer::Failed(refusal.into())), is_named: false, ..silent(3) };
+    let asked = [answered(status(1)), answered(status(2)), refusing];
+    let cause = "the node that answered does not support the request: upgrade it";
+    assert_eq!(judged(&asked).2, format!("{}: {cause}\n", address(3)));
+    let cluster = summary::Cluster::new(&Vec::from_iter(&asked));
+    assert_eq!(super::goal::Goal::AllUp.judge(&cluster, 0).unwrap_err().message, format!("node 3: {cause}"));
 }
 
 #[test]
@@ -570,15 +586,12 @@ fn a_leader_that_has_refused_a_large_value_still_takes_writes_that_fit() {
 fn a_node_that_an_upgrade_has_missed_is_named() {
     let mut asked = [1, 2, 3].map(|node| answered(status(node)));
     assert!(!releases::differ(asked.iter().chain([&silent(4)])));
-    asked[2].answer.as_mut().unwrap().release = None;
+    asked[2].answer.as_mut().unwrap().release = "0.1.7".into();
     assert!(releases::differ(&asked));
-    assert_eq!(
-        releases::text(&asked),
-        "releases differ: 0.1.5 or earlier at node 3; 0.1.6 at nodes 1 and 2\n"
-    );
-    assert!(details::text(&asked).contains("\n  release    0.1.5 or earlier\n"));
+    assert_eq!(releases::text(&asked), "releases differ: 0.1.7 at node 3; 0.1.8 at nodes 1 and 2\n");
+    assert!(details::text(&asked).contains("\n  release    0.1.7\n"));
     assert_eq!(
         asked.map(|asked| json::node(&asked)["release"].to_string()),
-        [r#""0.1.6""#, r#""0.1.6""#, "null"]
+        [r#""0.1.8""#, r#""0.1.8""#, r#""0.1.7""#]
     );
 }

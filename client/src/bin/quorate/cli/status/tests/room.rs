@@ -1,21 +1,16 @@
 //! What `status` and `wait` say if nodes lack disk space.
 
-use quorate_client::Timings;
-
 use super::super::goal::Goal;
 use super::goals::codes;
 use super::*;
 
-// These are the words of release 0.1.4.
 const LOW: &str = "so new data may be refused";
 const GROWTH: &str = "so it refuses new data while it leads";
 const CHECKPOINT: &str = "so a checkpoint does not fit, and it refuses to set keys while it leads";
 
 fn with_disk(status: Status<'_>, text: &str) -> QueriedServer {
     let node = status.node.get();
-    let mut asked = reported(status, &[(ProblemKind::DiskLow, node, text)]);
-    asked.answer.as_mut().unwrap().timings = Some(Timings::default());
-    asked
+    reported(status, &[(ProblemKind::DiskLow, node, text)])
 }
 
 fn with_disks(quorum: u8, texts: [&str; 3]) -> [QueriedServer; 3] {
@@ -43,7 +38,7 @@ fn a_node_may_stop_unless_writes_need_its_room() {
 #[test]
 fn an_upgrade_stops_at_the_first_node_that_tells_of_a_lack_or_has_yet_to_measure() {
     let mut starting = with_disk(status(3), LOW);
-    starting.answer.as_mut().unwrap().timings.as_mut().unwrap().usage.is_disk_unmeasured = true;
+    starting.answer.as_mut().unwrap().timings.usage.is_disk_unmeasured = true;
     for (upgraded, up) in
         [(with_disk(status(3), GROWTH), 0), (with_disk(status(3), CHECKPOINT), 4), (starting, 4)]
     {
@@ -65,11 +60,7 @@ fn status_names_the_follower_for_whose_disk_the_leader_refuses() {
         assert_eq!(verdict, format!("takes {takes}: disk full at node 3; node 1 leads in term 3"));
         assert_eq!(states, ["up", "down", "disk full"]);
     }
-    // Leaders of 0.1.4 and 0.1.3.
-    for (leader, takes) in
-        [(with_disk(leader(), LOW), "takes no writes"), (answered(leader()), "takes writes")]
-    {
-        assert!(judged(&[leader, silent(2), with_disk(status(3), CHECKPOINT)]).0.starts_with(takes));
-    }
+    let unaware = [with_disk(leader(), LOW), silent(2), with_disk(status(3), CHECKPOINT)];
+    assert!(judged(&unaware).0.starts_with("takes no writes"));
     assert!(judged(&with_disks(2, [LOW, LOW, CHECKPOINT])).0.starts_with("takes writes"));
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use quorate_client::LinkTimings;
 use quorate_client::ProblemKind::{SlowDisk, SlowLink, SlowWrites};
-use quorate_client::{LinkTimings, Timings};
 
 use super::*;
 
@@ -49,7 +49,7 @@ fn followers_are_not_blamed_for_the_link_of_their_leader() {
     for (round_trip_ms, state) in [(40, "up"), (300, "slow link")] {
         let mut queues = reported(status(1), &[(SlowWrites, 2, "late"), (SlowWrites, 3, "late")]);
         let link = |node| LinkTimings::new(id(node), Duration::from_millis(round_trip_ms), Duration::ZERO);
-        queues.answer.as_mut().unwrap().timings.insert(Timings::default()).links = [2, 3].map(link).into();
+        queues.answer.as_mut().unwrap().timings.links = [2, 3].map(link).into();
         assert_eq!(judged(&[queues, answered(status(2)), answered(status(3))]).1, [state, "up", "up"]);
     }
     let (verdict, ..) = with(QueriedServer { is_named: false, ..silent(1) });
@@ -62,8 +62,7 @@ fn late_writes_are_put_down_to_the_slow_disks_or_else_to_the_load() {
         let mut asked =
             [reported(status(1), &[(SlowWrites, 1, "late")]), answered(status(2)), answered(status(3))];
         for (node, sync_ms) in asked.iter_mut().zip(syncs_ms) {
-            node.answer.as_mut().unwrap().timings.insert(Timings::default()).sync =
-                Duration::from_millis(sync_ms);
+            node.answer.as_mut().unwrap().timings.sync = Duration::from_millis(sync_ms);
         }
         summary::text(&asked)
     };
