@@ -123,8 +123,8 @@ impl Refusal {
         self.reason() == Reason::AcrossSlots
     }
 
-    /// Whether this is the refusal [`unknown_operation`], perhaps in the words of release 0.1.0. A client then
-    /// says that the node has to be upgraded.
+    /// Whether this is the refusal [`unknown_operation`], perhaps in the words of release 0.1.0. A client
+    /// then says that the node has to be upgraded.
     pub fn is_unknown_operation(&self) -> bool {
         let phrases = ["it does not know this operation", "this node does not know the operation"];
         matches!(self, Self::Unsupported(why) if phrases.iter().any(|phrase| why.starts_with(phrase)))

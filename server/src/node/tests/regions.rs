@@ -102,7 +102,7 @@ fn the_lag_counts_from_when_a_parcel_was_read_whatever_the_clock_of_its_sender_s
 
 /// A replicator of release 0.1.7 sends these requests until both of its regions are upgraded.
 #[test]
-fn a_region_that_is_not_upgraded_merges_and_serves_pages_and_takes_its_upgrade_while_it_is_full() {
+fn a_region_that_is_not_upgraded_merges_and_serves_pages_and_needs_no_room_for_its_upgrade() {
     let world = World::with(1, 1, |settings| settings.memory_bytes_max = 64 << 10).form();
     let (mut world, [own, us, _]) = join(world, true);
     world.ask_extension(1, 1, steps([steps::step(b"s/own", Action::Delete)])).result();
@@ -111,16 +111,15 @@ fn a_region_that_is_not_upgraded_merges_and_serves_pages_and_takes_its_upgrade_w
     let extension::Outcome::Region(answer) = answer.result() else { panic!("it is no region's answer") };
     assert!(matches!(*answer, region::Answer::Page(page) if page.from == own && page.end.is_some()));
 
-    let deletes = |after| {
+    let deletes = |after, through| {
         let delete = |key| Version { key: format!("s/{key}").into(), stamp: Stamp::default(), content: None };
-        let through = after + 1000;
         let versions = (after..through).map(delete).collect();
         Step::Merge(Page { roster: None, from: us, to: own, after, through, versions, end: None })
     };
-    step(&mut world, deletes(0)).result();
-    assert_eq!(step(&mut world, deletes(1000)).refusal(), Obstacle::MemoryFull.into());
+    step(&mut world, deletes(0, 10)).result();
+    assert_eq!(step(&mut world, deletes(10, 1000)).refusal(), Obstacle::MemoryFull.into());
     let region = world.machine(1).node.store().region().unwrap();
-    assert_eq!((region.state().peer(us).unwrap().merged, region.is_upgraded()), (1000, false));
+    assert_eq!((region.state().peer(us).unwrap().merged, region.is_upgraded()), (10, false));
     step(&mut world, Step::Upgrade).result();
     assert!(world.machine(1).node.store().region().unwrap().is_upgraded());
 }
