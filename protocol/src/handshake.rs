@@ -11,9 +11,9 @@
 //! # Versions
 //!
 //! Clients speak [`VERSION`]. Two replicas use the newest version that both know. The replica that connects
-//! first offers [`REPLICA_VERSION`]. An older release refuses that, and names its own version. The replica
-//! then connects again and offers that one. [`Welcome::version`] names the version on which both have
-//! agreed.
+//! first offers [`REPLICA_VERSION`]. A replica that does not know it refuses, and names its own version.
+//! The first one then connects again and offers that one, unless it is below [`REPLICA_VERSION_MIN`].
+//! [`Welcome::version`] names the version on which both have agreed.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -23,8 +23,8 @@ use thiserror::Error;
 
 use crate::message::bounded;
 use crate::{
-    ClusterId, Durability, Incarnation, Index, Leadership, Member, NodeId, Quorums, REPLICA_VERSION, VERSION,
-    frame, limits, parse,
+    ClusterId, Durability, Incarnation, Index, Leadership, Member, NodeId, Quorums, REPLICA_VERSION,
+    REPLICA_VERSION_MIN, VERSION, frame, limits, parse,
 };
 
 /// The first bytes of every hello.
@@ -32,7 +32,7 @@ pub const MAGIC: [u8; 4] = *b"QRM\x01";
 
 /// A replica sends this as [`Hello::authentication`] if its store or its log contains [users](crate::user). A
 /// receiver that has no users yet learns from this that the cluster has some. Until that receiver has caught
-/// up, it answers no reads from its own data. Release 0.1.0 ignores this value.
+/// up, it answers no reads from its own data.
 pub const HAS_USERS: &[u8] = b"users";
 
 /// A replica without users sends this as [`Hello::authentication`] if it neither demands TLS nor trusts its network.
@@ -274,6 +274,14 @@ impl<'a> Hello<'a> {
         parse(rest).map_err(|_| HelloError::Malformed)
     }
 
+    /// Reads the version and the fields with which the hellos of clients and of all replicas begin. So a node
+    /// can tell who has connected to the wrong port, or with a version that is too old.
+    pub fn parse_prefix(body: &'a [u8]) -> Result<(u16, Self), HelloError> {
+        let (version, rest) = Self::version(VERSION..=REPLICA_VERSION, body)?;
+        let (hello, _) = postcard::take_from_bytes(rest).map_err(|_| HelloError::Malformed)?;
+        Ok((version, hello))
+    }
+
     fn version(versions: RangeInclusive<u16>, body: &'a [u8]) -> Result<(u16, &'a [u8]), HelloError> {
         let (prelude, rest) =
             postcard::take_from_bytes::<Prelude>(body).map_err(|_| HelloError::NotQuorate)?;
@@ -285,47 +293,37 @@ impl<'a> Hello<'a> {
     }
 }
 
-/// A hello on the port for replicas. Each version of the protocol has added a field to its end.
+/// A hello on the port for replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ReplicaHello<'a> {
-    /// The version that the sender offers, from [`VERSION`] to [`REPLICA_VERSION`].
+    /// The version that the sender offers, from [`REPLICA_VERSION_MIN`] to [`REPLICA_VERSION`].
     pub version: u16,
     /// The sender's introduction.
     pub hello: Hello<'a>,
-    /// The `HOST:PORT` at which other replicas connect to the sender. Empty before version 6.
+    /// The `HOST:PORT` at which other replicas connect to the sender. Empty if it does not know that.
     pub address: &'a str,
     /// The node that the sender wants to reach. Any other node only says who it is, and closes the
-    /// connection. `None` before version 7.
-    pub wanted: Option<NodeId>,
+    /// connection. It is encoded as an `Option` that is never `None`.
+    pub wanted: NodeId,
 }
 
 impl<'a> ReplicaHello<'a> {
     /// Creates a hello for the node `wanted`.
     pub fn new(version: u16, hello: Hello<'a>, address: &'a str, wanted: NodeId) -> Self {
-        Self { version, hello, address, wanted: Some(wanted) }
+        Self { version, hello, address, wanted }
     }
 
-    /// Appends the fields that its version has to `out`, as one frame.
+    /// Appends the hello to `out` as one frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let Self { version, hello, address, wanted } = self;
-        let prelude = Prelude { magic: MAGIC, version: *version };
-        match version {
-            ..=5 => frame::encode(&(prelude, hello), out),
-            6 => frame::encode(&(prelude, hello, address), out),
-            _ => frame::encode(&(prelude, hello, address, wanted), out),
-        }
+        frame::encode(&(Prelude { magic: MAGIC, version: *version }, hello, address, Some(wanted)), out);
     }
 
     /// Reads a hello from the body of a frame.
     pub fn parse(body: &'a [u8]) -> Result<Self, HelloError> {
-        let (version, rest) = Hello::version(VERSION..=REPLICA_VERSION, body)?;
-        let parsed = match version {
-            ..=5 => parse(rest).map(|hello| (hello, "", None)),
-            6 => parse(rest).map(|(hello, address)| (hello, address, None)),
-            _ => parse(rest),
-        };
-        let (hello, address, wanted) = parsed.map_err(|_| HelloError::Malformed)?;
+        let (version, rest) = Hello::version(REPLICA_VERSION_MIN..=REPLICA_VERSION, body)?;
+        let Ok((hello, address, Some(wanted))) = parse(rest) else { return Err(HelloError::Malformed) };
         Ok(Self { version, hello, address, wanted })
     }
 }
@@ -335,27 +333,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_takes_the_versions_of_all_releases_and_the_port_for_clients_only_theirs() {
+    fn the_hello_of_a_replica_begins_like_that_of_a_client_and_needs_a_newer_version() {
         let hello = Hello { cluster: "quorate", authentication: &[], role: Role::Client };
-        let node = NodeId::try_from(3).unwrap();
+        let of_version = |version| ReplicaHello::new(version, hello.clone(), "b:2", 3.try_into().unwrap());
         let body = |version| {
             let mut framed = Vec::new();
-            ReplicaHello::new(version, hello.clone(), "b:2", node).encode(&mut framed);
+            of_version(version).encode(&mut framed);
             framed.split_off(frame::HEADER_BYTES)
         };
-        assert_eq!(Hello::parse(&body(VERSION)), Ok(hello.clone()));
+        assert_eq!(body(11), b"QRM\x01\x0b\x07quorate\0\0\x03b:2\x01\x03");
+        assert_eq!(ReplicaHello::parse(&body(11)), Ok(of_version(11)));
         assert_eq!(Hello::parse(&body(REPLICA_VERSION)), Err(HelloError::Version(REPLICA_VERSION)));
-        for (version, address, wanted, end) in [
-            (5, "", None, &b""[..]),
-            (6, "b:2", None, b"\x03b:2"),
-            (7, "b:2", Some(node), b"\x03b:2\x01\x03"),
-        ] {
-            assert_eq!(body(version)[body(VERSION).len()..], *end);
-            let expected = ReplicaHello { version, hello: hello.clone(), address, wanted };
-            assert_eq!(ReplicaHello::parse(&body(version)), Ok(expected));
-        }
-        for version in [VERSION - 1, REPLICA_VERSION + 1] {
+        for version in [REPLICA_VERSION_MIN - 1, REPLICA_VERSION + 1] {
             assert_eq!(ReplicaHello::parse(&body(version)), Err(HelloError::Version(version)));
+        }
+        for version in VERSION..=REPLICA_VERSION {
+            assert_eq!(Hello::parse_prefix(&body(version)), Ok((version, hello.clone())));
         }
     }
 }

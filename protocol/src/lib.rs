@@ -19,7 +19,8 @@
 //! # Compatibility
 //!
 //! The [`handshake`] exchanges the protocol version. A node refuses clients with another version than
-//! [`VERSION`]. Two replicas use the newest version that both know, from [`VERSION`] to [`REPLICA_VERSION`].
+//! [`VERSION`]. Two replicas use the newest version that both know, from [`REPLICA_VERSION_MIN`] to
+//! [`REPLICA_VERSION`].
 //!
 //! Within a version, structs do not change, and enums get new variants only at their end. New operations go
 //! into [`extension`]. A node refuses a request with a variant that it does not know. In any other message, an
@@ -59,26 +60,11 @@ pub use ids::{
 pub use message::{MessageError, parse, parse_prefix};
 pub use settings::{Durability, Leadership, QuorumError, Quorums};
 
-/// The protocol version between clients and nodes. It is also the oldest version that two replicas use with
-/// each other.
+/// The protocol version between clients and nodes.
 pub const VERSION: u16 = 5;
 
-/// The newest protocol version that two replicas use with each other. From version 7 on, a hello names the node
-/// that it is for, and replicas compare checksums of the entries that they have applied.
+/// The newest protocol version that two replicas use with each other.
 pub const REPLICA_VERSION: u16 = 11;
 
-/// The first protocol version whose replicas know users, and log entries that change the configuration.
-/// Replicas with an earlier version are accepted until the log has such an entry.
-pub const CONFIGURATION_VERSION: u16 = 6;
-
-/// The first protocol version whose replicas know the log entries of [`extension::Payload`]. Replicas with an
-/// earlier version are accepted until the log has such an entry.
-pub const STEPS_VERSION: u16 = 8;
-
-/// The first protocol version whose replicas know the log entries of [`shard::Step`] and [`region::Step`]. Replicas
-/// with an earlier version are accepted until the log has such an entry.
-pub const SHARDS_VERSION: u16 = 9;
-
-/// The first protocol version whose replicas know the steps that [upgrade](region::Step::Upgrade) a region. Replicas
-/// with an earlier version are accepted until the log has such an entry.
-pub const PARCELS_VERSION: u16 = 10;
+/// The oldest protocol version that a replica accepts from another.
+pub const REPLICA_VERSION_MIN: u16 = 11;

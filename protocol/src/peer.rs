@@ -4,7 +4,7 @@
 //! identifies the sender, so messages do not name it. Any message may be lost with its connection, repeated,
 //! or late. Therefore the receiver decides only by term and index whether a message still applies.
 //!
-//! From version 7 on, a [`Postscript`] may follow a message in its frame.
+//! A [`Postscript`] may follow a message in its frame.
 //!
 //! Numbers such as R8 are the rules in `docs/internals/replication.md`.
 
@@ -17,15 +17,6 @@ use crate::message::bounded;
 use crate::response::Obstacle;
 use crate::vitals::Vitals;
 use crate::{ClusterId, Index, MessageError, NodeId, NodeSet, Term, frame, parse};
-
-/// The first protocol version in which a message may have a [`Postscript`].
-pub const POSTSCRIPT_VERSION: u16 = 7;
-
-/// The first protocol version whose replicas compare their clocks, and the results of their entries.
-pub const CLOCKS_VERSION: u16 = 10;
-
-/// The first protocol version whose replicas tell each other their [`Vitals`].
-pub const VITALS_VERSION: u16 = 11;
 
 /// The largest [`Postscript::Ballast`] that a replica sends.
 pub const BALLAST_BYTES_MAX: usize = 1 << 20;
@@ -62,7 +53,7 @@ pub enum PeerMessage<'a> {
     CheckpointAck(CheckpointAck),
 }
 
-/// What a replica adds to a message. It is left out for a replica of an older release.
+/// What a replica adds to a message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Postscript {
@@ -70,29 +61,24 @@ pub enum Postscript {
     /// that it has become a voting member by then (R27). The term is that of the entry at this index. An index
     /// of 0 says nothing. The term is 0 if the index is that of an admission which the sender's log may lack.
     Committed(Index, Term),
+    /// Never sent. It keeps the numbers of the later variants.
+    Unused1,
     /// After [`PeerMessage::Stored`]: what the sender has applied (R31).
     Checksums {
         /// The sender's running checksum of its applied entries, at a few ascending indexes. The first is where
         /// its checksum begins, and the last is its last applied entry.
         #[serde(deserialize_with = "bounded::<_, _, CHECKSUMS_MAX>")]
-        samples: Vec<(Index, u32)>,
+        samples: Vec<(Index, u64)>,
         /// The nodes from which the sender differs, or may differ: all except those that it has found equal as
         /// far as its difference from the receiver.
         differs_from: NodeSet,
     },
-    /// Takes the place of [`Checksums`](Self::Checksums) from [`CLOCKS_VERSION`] on.
-    WideChecksums {
-        /// The lower half of each checksum is that of the entries. The upper half also covers what they did.
-        #[serde(deserialize_with = "bounded::<_, _, CHECKSUMS_MAX>")]
-        samples: Vec<(Index, u64)>,
-        /// The nodes from which the sender differs, or may differ.
-        differs_from: NodeSet,
-    },
-    /// After [`PeerMessage::Stored`]: asks what the receiver's clock shows (R40).
-    ClockQuestion(ClockQuestion),
-    /// After [`PeerMessage::Stored`]: repeats such a question, and answers it.
+    /// Never sent. It keeps the numbers of the later variants.
+    Unused3,
+    /// After [`PeerMessage::Stored`]: repeats the question of a [`Vitals`](Self::Vitals), and answers it.
     ClockAnswer(ClockQuestion, ClockAnswer),
-    /// Takes the place of [`ClockQuestion`](Self::ClockQuestion) from [`VITALS_VERSION`] on (R44).
+    /// After [`PeerMessage::Stored`]: asks what the receiver's clock shows (R40), and tells the sender's
+    /// vitals (R44).
     Vitals(ClockQuestion, Vitals),
     /// After [`PeerMessage::Stored`]: the sender's monotonic clock, and padding that probes the bandwidth (R44).
     Ballast(Duration, #[serde(with = "serde_bytes")] Vec<u8>),
@@ -102,21 +88,6 @@ pub enum Postscript {
     Chosen(Term),
     /// After [`PeerMessage::Stored`]: a client of the sender asks for a leadership transfer.
     HandOver(HandOverRequest),
-}
-
-impl Postscript {
-    /// The first protocol version whose replicas can read this postscript.
-    pub fn version(&self) -> u16 {
-        match self {
-            Self::Committed(..) | Self::Checksums { .. } => POSTSCRIPT_VERSION,
-            Self::WideChecksums { .. } | Self::ClockQuestion(_) | Self::ClockAnswer(..) => CLOCKS_VERSION,
-            Self::Vitals(..)
-            | Self::Ballast(..)
-            | Self::BallastArrived(..)
-            | Self::Chosen(_)
-            | Self::HandOver(_) => VITALS_VERSION,
-        }
-    }
 }
 
 /// A request for a leadership transfer that a follower passes on.
@@ -148,8 +119,8 @@ pub struct ClockAnswer {
     pub time: Timestamp,
     /// Whether a majority has agreed with that time, or a leader has gone by it.
     pub is_established: bool,
-    /// Whether enough members answer it for an election and for writes.
-    pub hears_enough: bool,
+    /// No replica reads this. It keeps the length of the message.
+    pub unused: bool,
 }
 
 impl<'a> PeerMessage<'a> {
@@ -274,8 +245,8 @@ pub struct TimeoutNow {
     /// If this is 0, the follower campaigns, beginning with a pre-vote as in any election.
     ///
     /// Any other value is the number of pre-votes that the follower must collect, its own included. If it
-    /// gets them, it only offers to lead, and does not start an election yet. A leader that reaches too few
-    /// replicas to commit writes asks this of followers that send no vitals (R45).
+    /// gets them, it only offers to lead, and does not start an election yet. Only a leader of release 0.1.7
+    /// asks this, of a follower whose vitals it lacks.
     pub needs: u8,
 }
 
@@ -375,14 +346,12 @@ mod tests {
     use crate::vitals::Rank;
 
     #[test]
-    fn a_postscript_follows_the_bytes_that_older_releases_know() {
+    fn a_postscript_follows_the_bytes_of_its_message() {
         let vote = PeerMessage::Vote(Vote { term: 4, pre_vote: false, granted: true });
         let checksums =
-            Postscript::Checksums { samples: vec![(0, 0), (7, 300)], differs_from: NodeSet::default() };
-        let wide =
-            Postscript::WideChecksums { samples: vec![(7, 1 << 35)], differs_from: NodeSet::default() };
+            Postscript::Checksums { samples: vec![(7, 1 << 35)], differs_from: NodeSet::default() };
         let question = ClockQuestion { process: 6, asked_ms: 7 };
-        let answer = ClockAnswer { wall_clock: 8, time: 9, is_established: true, hears_enough: false };
+        let answer = ClockAnswer { wall_clock: 8, time: 9, is_established: true, unused: false };
         let node = |id: u8| crate::NodeId::try_from(id).unwrap();
         let [not_voting, not_storing, slow, tested] = [1, 2, 3, 4].map(|id| node(id).into());
         let vitals = Vitals {
@@ -403,13 +372,11 @@ mod tests {
         for (postscript, body) in [
             (None, &[5, 4, 0, 1][..]),
             (Some(Postscript::Committed(9, 3)), &[5, 4, 0, 1, 0, 9, 3]),
-            (Some(checksums), &[5, 4, 0, 1, 1, 2, 0, 0, 7, 0xac, 2, 0]),
-            (Some(wide), &[5, 4, 0, 1, 2, 1, 7, 0x80, 0x80, 0x80, 0x80, 0x80, 1, 0]),
+            (Some(checksums), &[5, 4, 0, 1, 2, 1, 7, 0x80, 0x80, 0x80, 0x80, 0x80, 1, 0]),
             (
                 Some(Postscript::HandOver(HandOverRequest { term: 6, to: None, applied: 7 })),
                 &[5, 4, 0, 1, 9, 6, 0, 7],
             ),
-            (Some(Postscript::ClockQuestion(question)), &[5, 4, 0, 1, 3, 6, 7]),
             (Some(Postscript::ClockAnswer(question, answer)), &[5, 4, 0, 1, 4, 6, 7, 8, 9, 1, 0]),
             (
                 Some(Postscript::Vitals(question, vitals)),
@@ -431,7 +398,7 @@ mod tests {
 
     #[test]
     fn too_many_checksums_and_bytes_after_a_postscript_are_refused() {
-        let too_many = [&[5, 4, 0, 1, 1, CHECKSUMS_MAX as u8 + 1][..], &[0; 2 * CHECKSUMS_MAX + 3]].concat();
+        let too_many = [&[5, 4, 0, 1, 2, CHECKSUMS_MAX as u8 + 1][..], &[0; 2 * CHECKSUMS_MAX + 3]].concat();
         assert!(PeerMessage::parse(&too_many).is_err());
         assert_eq!(PeerMessage::parse(&[5, 4, 0, 1, 0, 9, 3, 9]), Err(MessageError::TrailingBytes(1)));
     }

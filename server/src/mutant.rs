@@ -169,8 +169,6 @@ pub(crate) enum Mutant {
     BusyKeyNeverExpires,
     /// A session does not keep the result of an increment, so a repeated increment counts twice.
     IncrementNotRemembered,
-    /// A leader takes the first steps although a member runs a release that does not know them.
-    VersionsIgnored,
     /// A node believes a jump of its wall clock until a majority contradicts it.
     JumpBelieved,
     /// A node keeps its time although the clocks of a majority differ from it.

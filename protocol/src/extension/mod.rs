@@ -237,7 +237,6 @@ pub enum Outcome<'a> {
 }
 
 /// What a log entry does. Replicas never read a clock of their own to apply it: it has the time of its leader.
-/// Only replicas from [`STEPS_VERSION`](crate::STEPS_VERSION) on know these entries.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Payload<'a> {
@@ -260,8 +259,7 @@ pub enum Payload<'a> {
         #[serde(borrow)]
         keys: Keys<'a>,
     },
-    /// Changes what the shard owns or knows. Only replicas from [`SHARDS_VERSION`](crate::SHARDS_VERSION) on know
-    /// this entry.
+    /// Changes what the shard owns or knows.
     Shard(Box<shard::Step>),
     /// Changes what the region shares or knows. The same replicas know this entry.
     Region {

@@ -126,8 +126,7 @@ pub enum Step {
     /// Does some of the region's slow work: it stamps the keys from before [`Join`](Self::Join), removes
     /// tombstones up to this change, or removes all stamps after the region has lost its seat.
     Tidy(Position),
-    /// Lets the region go by the rules that came after release 0.1.2, and so does each later kind of step. Only
-    /// replicas from [`PARCELS_VERSION`](crate::PARCELS_VERSION) on know them.
+    /// Lets the region go by the rules that came after release 0.1.2, and so does each later kind of step.
     Upgrade,
     /// Like [`Merge`](Self::Merge), with the checks that a parcel allows.
     Deliver(Box<Parcel>),

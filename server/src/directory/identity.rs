@@ -18,10 +18,7 @@
 //! The file `identity` is replaced as a whole: the new one is written as `identity.tmp`, synced and renamed,
 //! and then the directory is synced.
 //!
-//! The version is 3 if the node is not among `members`, because it [joined](super::create_joined) the cluster
-//! later. Older releases, which know no such nodes, refuse this version. All other identities have version 2.
-//! The version becomes 4, with the same payload, once the store [is extended](store_extended), and 5 once its
-//! [region is upgraded](store_upgraded).
+//! The version is 5. Versions 2 to 4 have the same payload, and are [raised](raise_version) when a node starts.
 //! Files of version 1 are refused, because they lack the field `origin`.
 
 use std::path::Path;
@@ -33,7 +30,7 @@ use quorate_protocol::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::disk::Disk;
+use crate::disk::{Disk, is_shortage};
 use crate::replica::Membership;
 
 use super::error::{DirectoryError, failed};
@@ -41,21 +38,12 @@ use super::small_file::SmallFile;
 use super::vote::Checked;
 use super::{IDENTITY, IDENTITY_TEMPORARY, check_votes, load_members, refuse_if_not_ours};
 
-/// The version of the format for a node of an upgraded region.
-const VERSION: u32 = 5;
+/// The oldest version of the format that is read.
+const VERSION_MIN: u32 = 2;
 
-/// The version of the format for a node whose log or checkpoints have entries with the leader's time.
-const VERSION_OF_EXTENDED: u32 = 4;
-
-/// The version of the format for a node that joined a cluster after it had formed.
-const VERSION_OF_JOINERS: u32 = 3;
-
-/// The version of the format for the nodes that formed the cluster.
-const VERSION_OF_FOUNDERS: u32 = 2;
-
-const FILE: SmallFile = SmallFile {
+pub(super) const FILE: SmallFile = SmallFile {
     magic: *b"QRMIDENT",
-    version: VERSION,
+    version: 5,
     // Room for the longest cluster name, all members, and the other fields.
     payload_bytes_max: limits::CLUSTER_NAME_BYTES_MAX + limits::REPLICAS_MAX as usize * 16 + 128,
     name: IDENTITY,
@@ -164,21 +152,18 @@ pub fn open_or_create(
     Ok(identity)
 }
 
-/// Makes releases before 0.1.2 refuse a directory by its version. They would take log entries that have the
-/// leader's time for damage, and set the whole log aside.
-pub(crate) fn store_extended(disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
-    raise_version(disk, directory, VERSION_OF_EXTENDED)
-}
-
-/// The same for release 0.1.2, and the entries of an upgraded region.
-pub(crate) fn store_upgraded(disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
-    raise_version(disk, directory, VERSION)
-}
-
-fn raise_version(disk: &dyn Disk, directory: &Path, version: u32) -> Result<(), DirectoryError> {
-    match FILE.load_since(VERSION_OF_FOUNDERS, disk, directory)? {
-        (stored, _) if stored >= version => Ok(()),
-        (_, payload) => SmallFile { version, ..FILE }.store(disk, directory, &payload),
+/// Gives the identity the present version, so that releases before 0.1.3 refuse the directory. They would take
+/// some log entries for damage, and set the whole log aside.
+///
+/// A crash leaves the old file or the new one. If the disk is full, the old one stays until the next start.
+pub(super) fn raise_version(disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
+    let (version, payload) = FILE.load_since(VERSION_MIN, disk, directory)?;
+    if version == FILE.version {
+        return Ok(());
+    }
+    match FILE.store(disk, directory, &payload) {
+        Err(DirectoryError::Io { source, .. }) if is_shortage(&source) => Ok(()),
+        stored => stored,
     }
 }
 
@@ -276,7 +261,7 @@ impl Identity {
 
     /// Loads a directory's identity, without comparing it with any settings.
     pub fn load(disk: &dyn Disk, directory: &Path) -> Result<Self, DirectoryError> {
-        let (_, payload) = FILE.load_since(VERSION_OF_FOUNDERS, disk, directory)?;
+        let (_, payload) = FILE.load_since(VERSION_MIN, disk, directory)?;
         let damaged = |why| DirectoryError::Damaged { path: directory.join(IDENTITY), why };
         let identity: Self = parse(&payload).map_err(|_| damaged("its content is malformed"))?;
         if !identity.is_consistent() {
@@ -295,9 +280,7 @@ impl Identity {
     pub fn store(&self, disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
         assert!(self.is_consistent(), "an identity that contradicts itself: {self:?}");
         let payload = postcard::to_stdvec(self).expect("an identity serialises, and a Vec takes every byte");
-        let has_joined = self.formed && self.members.iter().all(|(node, _)| *node != self.node);
-        let version = if has_joined { VERSION_OF_JOINERS } else { VERSION_OF_FOUNDERS };
-        SmallFile { version, ..FILE }.store(disk, directory, &payload)
+        FILE.store(disk, directory, &payload)
     }
 
     pub(crate) fn is_consistent(&self) -> bool {

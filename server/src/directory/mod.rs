@@ -13,7 +13,6 @@
 //! DIR/diverged           exists if the node differs from a majority (R31)     marks.rs
 //! DIR/second-cluster     exists if the node began a second cluster (R26)      marks.rs
 //! DIR/checksum           the checksum of the entries in the checkpoints (R31) checksum.rs
-//! DIR/versions           the protocol versions of the other members           versions.rs
 //! DIR/contact            for how long the node has not been current           contact.rs
 //! DIR/recovered          the clusters that this one has taken over from       recovered.rs
 //! DIR/old-N/, next.*/    the data before and during a restore in place        replacement.rs
@@ -58,7 +57,6 @@ mod shard;
 pub(crate) mod small_file;
 #[cfg(test)]
 pub(crate) mod trace_disk;
-mod versions;
 mod vote;
 
 use std::io;
@@ -72,7 +70,6 @@ use crate::disk::Disk;
 pub use boot::{BootId, begin_run, end_run};
 pub use error::{DirectoryError, DirectoryErrorKind};
 pub use identity::{DirectorySettings, Identity, open_or_create, random_incarnation};
-pub(crate) use identity::{store_extended, store_upgraded};
 pub use joined::create_joined;
 pub(crate) use joined::{JoinedCluster, load_joined};
 pub use lock::DirectoryLock;
@@ -90,7 +87,6 @@ pub use members::load_configuration;
 pub(crate) use members::{load_members, store_members};
 pub(crate) use recovered::{load_predecessors, store_predecessors};
 pub(crate) use replacement::{Replacement, finish_replacement, old_number};
-pub(crate) use versions::{load_versions, store_versions};
 pub(crate) use vote::{Stored as StoredVote, check_copies as check_votes};
 
 pub(crate) const LOCK: &str = "LOCK";
@@ -112,8 +108,9 @@ pub(crate) const CHECKSUM: &str = "checksum";
 pub(crate) const CHECKSUM_TEMPORARY: &str = "checksum.tmp";
 pub(crate) const DIVERGED: &str = "diverged";
 pub(crate) const SECOND_CLUSTER: &str = "second-cluster";
-pub(crate) const VERSIONS: &str = "versions";
-pub(crate) const VERSIONS_TEMPORARY: &str = "versions.tmp";
+/// Releases up to 0.1.7 write this file, and can do without it. This one neither reads nor writes it.
+const VERSIONS: &str = "versions";
+const VERSIONS_TEMPORARY: &str = "versions.tmp";
 const CONTACT: &str = "contact";
 pub(crate) const RECOVERED: &str = "recovered";
 pub(crate) const LOG: &str = "log";
@@ -226,6 +223,7 @@ impl DataDirectory {
         if identity.durability == Durability::Os {
             boot::check(disk, path, boot)?;
         }
+        identity::raise_version(disk, path)?;
         held::remove_leftovers(disk, path)?;
         held::keep_room(disk, path)?;
         for part in [LOG, CHECKPOINT].map(|name| path.join(name)) {

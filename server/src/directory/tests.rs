@@ -262,13 +262,13 @@ fn members_are_kept_across_a_restart() {
 }
 
 #[test]
-fn the_identity_of_a_founder_is_as_in_older_releases() {
+fn the_bytes_of_an_identity_do_not_change() {
     let directory = TempDir::new().unwrap();
     let formed = Identity { formed: true, ..met(directory.path()) };
     formed.store(&RealDisk, directory.path()).unwrap();
     let bytes = fs::read(directory.path().join("identity")).unwrap();
     let payload = b"\x04test\x02\x0b\x03\x02\x00\x01\x00\x00\x03\x03\x0d\x01\x0a\x02\x0b\x01";
-    assert_eq!((&bytes[..12], &bytes[20..]), (&b"QRMIDENT\x02\0\0\0"[..], &payload[..]));
+    assert_eq!((&bytes[..12], &bytes[20..]), (&b"QRMIDENT\x05\0\0\0"[..], &payload[..]));
 }
 
 #[test]
@@ -449,19 +449,47 @@ fn a_lock_is_lost_when_its_directory_is_deleted_or_another_has_taken_its_place()
     assert!(place.is_lost(&RealDisk), "what was in it is deleted");
 }
 
+/// Gives the identity in a directory another format version. Returns the file's bytes.
+fn set_identity_version(disk: &dyn Disk, path: &Path, version: u32) -> Vec<u8> {
+    let bytes = identity_bytes(disk, path);
+    let file = small_file::SmallFile { version, ..identity::FILE };
+    file.store(disk, path, &bytes[small_file::HEADER_BYTES..]).unwrap();
+    identity_bytes(disk, path)
+}
+
+fn identity_bytes(disk: &dyn Disk, path: &Path) -> Vec<u8> {
+    disk.open_read(&path.join(IDENTITY)).unwrap().read_all(4096).unwrap()
+}
+
 #[test]
-fn an_extended_directory_has_the_same_identity_in_a_version_that_older_releases_refuse() {
+fn a_start_raises_the_version_of_the_identity_unless_it_is_refused() {
     let directory = TempDir::new().unwrap();
-    let formed = Identity { formed: true, ..met(directory.path()) };
-    formed.store(&RealDisk, directory.path()).unwrap();
-    for _ in 0..2 {
-        store_extended(&RealDisk, directory.path()).unwrap();
-        assert!(fs::read(directory.path().join(IDENTITY)).unwrap().starts_with(b"QRMIDENT\x04\0\0\0"));
-        assert_eq!(Identity::load(&RealDisk, directory.path()).unwrap(), formed);
+    let path = directory.path();
+    Identity { formed: true, ..met(path) }.store(&RealDisk, path).unwrap();
+    let newest = identity_bytes(&RealDisk, path);
+    for version in 2..=4 {
+        let older = set_identity_version(&RealDisk, path, version);
+        let other = DirectorySettings { cluster: "other".into(), ..settings() };
+        DataDirectory::open(&RealDisk, path, &other, FRESH, None).unwrap_err();
+        assert_eq!(identity_bytes(&RealDisk, path), older);
+        open(path).unwrap();
+        assert_eq!(identity_bytes(&RealDisk, path), newest);
     }
-    for store in [store_upgraded, store_extended] {
-        store(&RealDisk, directory.path()).unwrap();
-        assert!(fs::read(directory.path().join(IDENTITY)).unwrap().starts_with(b"QRMIDENT\x05\0\0\0"));
-        assert_eq!(Identity::load(&RealDisk, directory.path()).unwrap(), formed);
+}
+
+#[test]
+fn a_full_disk_leaves_the_version_of_the_identity_to_the_next_start() {
+    for step in ["create", "write", "sync", "rename"] {
+        let directory = TempDir::new().unwrap();
+        let path = directory.path();
+        open(path).unwrap();
+        let newest = identity_bytes(&RealDisk, path);
+        let older = set_identity_version(&RealDisk, path, 2);
+        let disk = TraceDisk::default();
+        disk.fail(&format!("{step} identity.tmp"), io::ErrorKind::StorageFull);
+        DataDirectory::open(&disk, path, &settings(), FRESH, None).unwrap();
+        assert_eq!(identity_bytes(&RealDisk, path), older, "{step}");
+        open(path).unwrap();
+        assert_eq!(identity_bytes(&RealDisk, path), newest, "{step}");
     }
 }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future;
-use quorate_protocol::handshake::{Hello, HelloRefusal, ReplicaHello, Reply, Role};
+use quorate_protocol::handshake::{Hello, HelloRefusal, Reply, Role};
 use quorate_protocol::response::{Outcome, Refusal, Response};
 use quorate_protocol::{MessageError, frame, limits, parse_prefix, reason, region};
 use quorate_tls::TlsError;
@@ -93,7 +93,7 @@ fn answer_hello(
 ) -> Result<(Reply, Caller), HelloRefusal> {
     // A replica may have connected to the port for clients by mistake. Its role is checked before its
     // protocol version, because replicas use a newer version, and an error about that would mislead.
-    if ReplicaHello::parse(body).is_ok_and(|sender| sender.hello.role != Role::Client) {
+    if Hello::parse_prefix(body).is_ok_and(|(_, hello)| hello.role != Role::Client) {
         return Err(HelloRefusal::WrongRole("clients; nodes have a port of their own".into()));
     }
 

@@ -14,8 +14,8 @@
 //! no leader, it also tries the address in its settings. A node that knows a leader ignores that address,
 //! because the settings may be older than the log.
 //!
-//! Every attempt also begins with the newest protocol version. An older release refuses this version, and is
-//! then offered its own. This node does not remember the older version: the other replica may have been
+//! Every attempt also begins with the newest protocol version. A replica that refuses it is offered its own
+//! version, unless that is too old. This node does not remember that version: the other replica may have been
 //! upgraded since, and a link that began with an older version would keep it.
 
 use std::cell::Cell;
@@ -28,10 +28,11 @@ use std::time::Duration;
 use async_net::TcpStream;
 use futures_lite::future;
 use quorate_protocol::handshake::{Hello, HelloRefusal, ReplicaHello, Reply, Role};
-use quorate_protocol::{Incarnation, NodeId, REPLICA_VERSION, VERSION, limits, parse, reason};
+use quorate_protocol::{Incarnation, NodeId, REPLICA_VERSION, limits, parse, reason};
 use quorate_tls::TlsError;
 
 use super::EventLoop;
+use super::peers::check_version;
 use crate::net::HELLO_TIMEOUT;
 use crate::net::address::{self, Name, Resolver, joined};
 use crate::net::redial::{Clock, MayGreet, connect, connect_to_any, within};
@@ -75,8 +76,6 @@ pub(super) struct Link {
     pub(super) stream: Rc<Stream>,
     pub(super) receiver: Receiver,
     pub(super) incarnation: Incarnation,
-    /// The protocol version on which both sides have agreed.
-    pub(super) version: u16,
 }
 
 /// Why a replica could not be reached.
@@ -323,10 +322,8 @@ async fn open_link(
             {
                 tls = None;
             }
-            Err(AddressError::Refused(HelloRefusal::Version(older)))
-                if (VERSION..version).contains(&older) =>
-            {
-                event_loop.check_version(node, older).map_err(AddressError::NotOurs)?;
+            Err(AddressError::Refused(HelloRefusal::Version(older))) if older < version => {
+                check_version(node, older).map_err(AddressError::NotOurs)?;
                 version = older;
             }
             result => return result,
@@ -368,11 +365,10 @@ async fn shake_hands(
                 return Err(AddressError::OtherNode(identity.node));
             }
             stream.check_node(node).map_err(AddressError::Certificate)?;
-            let version = version.min(welcome.version);
-            event_loop.check_version(node, version).map_err(AddressError::NotOurs)?;
+            check_version(node, welcome.version).map_err(AddressError::NotOurs)?;
             event_loop.meet(&identity).map_err(AddressError::NotOurs)?;
             let (address, incarnation) = (remote.to_string(), identity.incarnation);
-            Ok(Link { address, remote, stream, receiver, incarnation, version })
+            Ok(Link { address, remote, stream, receiver, incarnation })
         }
         Some(Ok(Reply::Refused(refusal))) => Err(AddressError::Refused(refusal)),
         _ => Err(AddressError::Malformed),

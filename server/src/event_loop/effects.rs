@@ -41,8 +41,8 @@ pub(super) struct IoEffects {
     pub(super) clients: BTreeMap<ClientId, Rc<ClientLink>>,
     pub(super) touched: Vec<(ClientId, Rc<ClientLink>)>,
     pub(super) unsent: UnsentAnswers,
-    /// The connections on which this node sends to other replicas, each with its protocol version.
-    pub(super) peers: BTreeMap<NodeId, (Rc<Stream>, u16)>,
+    /// The connections on which this node sends to other replicas.
+    pub(super) peers: BTreeMap<NodeId, Rc<Stream>>,
     pub(super) accepted: BTreeMap<NodeId, Rc<Stream>>,
     pub(super) checkpoint: Option<CheckpointThread>,
     /// The last checkpoint that this node began and then gave up, because another replica sent it a newer
@@ -113,7 +113,7 @@ impl IoEffects {
             self.unsent.note(&link.stream);
         }
         if !self.gathering.is_holding() {
-            self.peers.values().for_each(|(stream, _)| stream.flush(self.now));
+            self.peers.values().for_each(|stream| stream.flush(self.now));
         }
     }
 
@@ -150,10 +150,8 @@ impl IoEffects {
 
 impl Effects for IoEffects {
     fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, postscript: Option<&Postscript>) {
-        let Some((stream, version)) = self.peers.get(&to) else { return };
-        stream.push(|out| {
-            message.encode(postscript.filter(|postscript| *version >= postscript.version()), out)
-        });
+        let Some(stream) = self.peers.get(&to) else { return };
+        stream.push(|out| message.encode(postscript, out));
         if stream.waiting() > LINK_BYTES_MAX {
             stream.close();
         }
@@ -283,26 +281,7 @@ impl Effects for IoEffects {
         self.writer.store("record why the node stops in", move || mark.store(&*disk, &directory))?
     }
 
-    fn store_upgraded(&mut self) -> Result<(), DirectoryError> {
-        let (disk, directory) = (self.writer.disk.clone(), self.writer.directory.clone());
-        self.writer.store("store an identity in", move || directory::store_upgraded(&*disk, &directory))?
-    }
-
-    fn store_extended(&mut self) -> Result<(), DirectoryError> {
-        let (disk, directory) = (self.writer.disk.clone(), self.writer.directory.clone());
-        self.writer.store("store an identity in", move || directory::store_extended(&*disk, &directory))?
-    }
-
-    fn store_versions(&mut self, versions: &BTreeMap<NodeId, u16>) -> Result<(), DirectoryError> {
-        let DirectoryWriter { disk, directory, .. } = &self.writer;
-        let versions = versions.clone();
-        let disk = disk.clone();
-        let directory = directory.clone();
-        let store = move || directory::store_versions(&*disk, &directory, &versions);
-        self.writer.store("record the versions of the members in", store)?
-    }
-
-    fn store_wide_checksum(&mut self, marks: &BTreeMap<Index, u64>) {
+    fn store_checksum(&mut self, marks: &BTreeMap<Index, u64>) {
         let disk = self.writer.disk.clone();
         let directory = self.writer.directory.clone();
         let marks = marks.clone();

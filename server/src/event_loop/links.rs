@@ -1,13 +1,10 @@
-//! Keeps this node connected to the members of the cluster, and refuses replicas whose release is too old.
+//! Keeps this node connected to the members of the cluster.
 //!
 //! Log entries can change the members and their addresses. This node has a link to each other member, which
 //! reconnects whenever its connection ends. After a change, this node ends the links to removed members and
 //! to old addresses, and begins the missing links. All other links stay up. This node also closes the
 //! connection that a removed member has opened. When that member connects again, it is refused, and so learns
 //! that it was removed.
-//!
-//! An older release does not know all kinds of log entries. So while a replica of such a release is connected, the node
-//! appends no entry of a newer kind. Once the log has such an entry, the node refuses replicas of that release.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -15,8 +12,7 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use futures_lite::future::{self, BoxedLocal};
-use quorate_protocol::handshake::HelloRefusal;
-use quorate_protocol::{CONFIGURATION_VERSION, NodeId};
+use quorate_protocol::NodeId;
 
 use super::EventLoop;
 use super::dial::PeerDialer;
@@ -49,7 +45,6 @@ pub(crate) async fn keep_links(event_loop: Rc<EventLoop>, dialer: impl Fn(NodeId
                 event_loop.close_accepted(node);
             }
         }
-        event_loop.close_links_to_older_replicas();
         // One task polls all links, so that no link can outlive the task. That costs little, because there
         // are few links and they rarely wake.
         let keeping = poll_fn(|context| {
@@ -106,43 +101,6 @@ impl EventLoop {
 
     pub(super) fn note_link(&self, node: NodeId, state: LinkState) {
         self.node.borrow_mut().note_link(node, Some(state));
-    }
-
-    /// Records the protocol version that a replica speaks. Call this before the node learns that the replica
-    /// is connected: while a replica of an older release is connected, the node must not change the members.
-    pub(super) fn note_version(&self, node: NodeId, version: u16) {
-        self.node.borrow_mut().note_version(node, version);
-    }
-
-    /// Refuses a replica with an old protocol version if this node's log has entries that the replica's
-    /// release does not know.
-    pub(super) fn check_version(&self, node: NodeId, version: u16) -> Result<(), HelloRefusal> {
-        match version < self.node.borrow().replica_version_min() {
-            true => Err(HelloRefusal::OtherSettings(self.too_old_message(node))),
-            false => Ok(()),
-        }
-    }
-
-    /// Closes the connections with replicas that no longer pass [`check_version`](Self::check_version).
-    /// Usually there are none, because the leader appends no entry that a connected replica does not know.
-    pub(super) fn close_links_to_older_replicas(&self) {
-        let older = self.node.borrow().too_old_replicas();
-        for node in older.iter() {
-            tracing::warn!("closed the connections with a node: {}", self.too_old_message(node));
-            self.close_accepted(node);
-            self.remove_peer(node);
-        }
-    }
-
-    fn too_old_message(&self, node: NodeId) -> String {
-        let entries = match self.node.borrow().replica_version_min() {
-            CONFIGURATION_VERSION => "that change the members and the quorum",
-            quorate_protocol::PARCELS_VERSION => "of an upgraded region",
-            _ => "for TTLs, increments and the newer conditions",
-        };
-        format!(
-            "node {node} runs an older release, which does not know the log entries {entries}: upgrade node {node}"
-        )
     }
 
     /// Closes the connection that another replica has opened to this one.

@@ -242,7 +242,6 @@ impl EventLoop {
             if now >= swept + SWEEP_EVERY {
                 swept = now;
                 self.guard.sweep(now);
-                self.close_links_to_older_replicas();
                 let misled = self.node.borrow().misled_links();
                 misled.into_iter().for_each(|node| self.remove_peer(node));
             }
@@ -408,14 +407,14 @@ impl EventLoop {
         self.handle(self.now(), Event::ClientClosed(client));
     }
 
-    pub(crate) fn add_peer(&self, member: Member, stream: Rc<Stream>, version: u16) {
-        self.effects.borrow_mut().peers.insert(member.node, (stream, version));
+    pub(crate) fn add_peer(&self, member: Member, stream: Rc<Stream>) {
+        self.effects.borrow_mut().peers.insert(member.node, stream);
         self.handle(self.now(), Event::Connected(member));
         self.inbox.wake();
     }
 
     pub(crate) fn remove_peer(&self, node: NodeId) {
-        if let Some((stream, _)) = self.effects.borrow_mut().peers.remove(&node) {
+        if let Some(stream) = self.effects.borrow_mut().peers.remove(&node) {
             stream.close();
         }
         self.handle(self.now(), Event::Disconnected(node));

@@ -9,8 +9,8 @@
 use std::rc::Rc;
 
 use futures_lite::future;
-use quorate_protocol::handshake::{HelloError, HelloRefusal, ReplicaHello, Reply, Role};
-use quorate_protocol::{Member, REPLICA_VERSION, frame, limits};
+use quorate_protocol::handshake::{Hello, HelloError, HelloRefusal, ReplicaHello, Reply, Role};
+use quorate_protocol::{Member, NodeId, REPLICA_VERSION, REPLICA_VERSION_MIN, frame, limits};
 
 use super::EventLoop;
 use super::clients::{refuse, refuse_unread};
@@ -59,10 +59,9 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
 async fn use_until_lost(event_loop: &EventLoop, dialer: &mut PeerDialer, mut link: Link) {
     let node = dialer.node;
     loop {
-        let Link { address, remote, stream, receiver, incarnation, version } = link;
+        let Link { address, remote, stream, receiver, incarnation } = link;
         tracing::info!(%node, address = %remote, "connected to a node");
-        event_loop.note_version(node, version);
-        event_loop.add_peer(Member { node, incarnation }, stream.clone(), version);
+        event_loop.add_peer(Member { node, incarnation }, stream.clone());
         event_loop.note_link(node, LinkState::Up { address: address.clone(), incarnation });
         let dial = async |may_greet: MayGreet<'_>| dialer.dial(event_loop, may_greet).await.ok();
         let replaced = replacement(event_loop, remote, || stream.unacknowledged_for(), dial);
@@ -136,7 +135,6 @@ pub(crate) async fn serve(event_loop: &Rc<EventLoop>, stream: Rc<Stream>) -> Str
     let Some(from) = from else { return StreamError::Closed };
     permit.mark_authenticated();
     // A replica opens only one connection to this node. If it opens a new one, it has given up the old one.
-    event_loop.note_version(from.node, version);
     event_loop.add_accepted_peer(from, &stream);
     let error = receive_messages(event_loop, from, &stream, receiver).await;
     event_loop.remove_accepted_peer(from.node, &stream);
@@ -190,12 +188,11 @@ fn check_replica_hello(
     stream: &Stream,
     body: &[u8],
 ) -> Result<(u16, Option<Member>), HelloRefusal> {
-    let ReplicaHello { version, hello, address, wanted, .. } =
-        ReplicaHello::parse(body).map_err(|error| match error {
-            // A replica of a later release learns from this refusal which version it can offer instead.
-            HelloError::Version(_) => HelloRefusal::Version(REPLICA_VERSION),
-            other => other.into(),
-        })?;
+    let (version, hello) = Hello::parse_prefix(body).map_err(|error| match error {
+        // A replica of a later release learns from this refusal which version it can offer instead.
+        HelloError::Version(_) => HelloRefusal::Version(REPLICA_VERSION),
+        other => other.into(),
+    })?;
     let Role::Replica(identity) = hello.role else {
         return Err(HelloRefusal::WrongRole("nodes; clients have a port of their own".into()));
     };
@@ -204,13 +201,25 @@ fn check_replica_hello(
         return Err(HelloRefusal::OtherCluster(cluster));
     }
     stream.check_node(identity.node).map_err(HelloRefusal::OtherSettings)?;
+    check_version(identity.node, version)?;
+    let ReplicaHello { address, wanted, .. } = ReplicaHello::parse(body)?;
     if !event_loop.node.borrow().is_wanted(wanted) {
         return Ok((version, None));
     }
-    event_loop.check_version(identity.node, version)?;
     event_loop.inbox.wake();
     event_loop.meet_caller(&identity, address)?;
     event_loop.node.borrow_mut().note_announcement(identity.node, hello.authentication);
     event_loop.note_address(identity.node, address);
     Ok((version, Some(Member { node: identity.node, incarnation: identity.incarnation })))
+}
+
+/// Refuses a replica whose protocol version is too old. Both nodes log the refusal.
+pub(super) fn check_version(node: NodeId, version: u16) -> Result<(), HelloRefusal> {
+    if version < REPLICA_VERSION_MIN {
+        return Err(HelloRefusal::OtherSettings(format!(
+            "node {node} runs a release that is too old, with protocol version {version}: first upgrade it \
+             to 0.1.7"
+        )));
+    }
+    Ok(())
 }

@@ -154,11 +154,6 @@ impl LogReader {
         segments.list.get(older_count - kept_count).map_or(index, |segment| segment.first)
     }
 
-    /// Lets the log begin segments that releases before 0.1.3 cannot read.
-    pub(crate) fn allow_stamped_segments(&self) {
-        self.shared.lock().must_stay_packed = false;
-    }
-
     /// Tells the log a commit index, which it records once it is idle. Otherwise only the next append would show the
     /// [readers of its files](super::committed) that the last entries are committed.
     ///

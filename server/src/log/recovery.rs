@@ -20,7 +20,6 @@ use quorate_protocol::{Durability, Index};
 use super::background::BackgroundThread;
 use super::direct::AlignedBuffer;
 use super::format::{BATCH_HEADER_BYTES, BatchKind, SEGMENT_HEADER_BYTES};
-use super::layout::Layout;
 use super::newest;
 use super::rewrite::{REWRITE_BYTES_MAX, rewrite};
 use super::roll::{NewFile, NewSegment};
@@ -65,9 +64,6 @@ pub(crate) fn recover(survey: Survey) -> Result<(Log, Recovery), LogError> {
         mut covered_segments,
         mut scan,
     } = survey;
-    // A log whose segments are all gone may have been packed, so it waits until the node allows stamps.
-    let was_packed =
-        scan.segments.back().map_or(recorded_newest.is_some(), |segment| segment.layout == Layout::Packed);
     let mut recovery = Recovery { mark: scan.mark, torn: scan.torn_tail.clone(), ..Recovery::default() };
     remove_oldest_first(&*disk, &directory, &temporary_files)?;
 
@@ -87,8 +83,7 @@ pub(crate) fn recover(survey: Survey) -> Result<(Log, Recovery), LogError> {
             newest::store(&*disk, &directory, 0)?;
             recorded_newest = Some(0);
         }
-        let is_stamped = settings.durability == Durability::Fsync && !was_packed;
-        scan.segments.push_back(create_first_segment(&*disk, &directory, settings, base + 1, is_stamped)?);
+        scan.segments.push_back(create_first_segment(&*disk, &directory, settings, base + 1)?);
     }
 
     // The next batch may be shorter than the torn one, whose remains could then look like damage.
@@ -223,12 +218,12 @@ fn create_first_segment(
     directory: &Path,
     settings: LogSettings,
     first: Index,
-    is_stamped: bool,
 ) -> Result<Segment, LogError> {
     let path = directory.join(ROLL_FILE_NAME);
     let size = smallest_segment_bytes(0, settings.segment_bytes);
     let file = disk.create(&path).map_err(LogError::io("create", &path))?;
     file.write_all_at(&vec![0; size as usize], 0).map_err(LogError::io("write", &path))?;
+    let is_stamped = settings.durability == Durability::Fsync;
     let segment =
         NewSegment { file: NewFile { file, path, bytes: size, stamp: None }, first, chain: 0, is_stamped };
     segment.start(disk, directory, settings.salt_seed)

@@ -18,16 +18,13 @@ impl Log {
     /// Whether the next segment will be stamped. Without a sync for each batch, whole blocks would protect nothing,
     /// and multiply the bytes that the disk gets.
     pub(super) fn is_next_segment_stamped(&self) -> bool {
-        self.settings.durability == Durability::Fsync && !self.shared.lock().must_stay_packed
+        self.settings.durability == Durability::Fsync
     }
 
     /// Begins the next segment, with space for a batch with `payload_bytes`.
     pub(super) fn roll(&mut self, payload_bytes: usize) -> Result<(), LogError> {
         let segment = self.begin_segment(self.last + 1, self.active.tail.chain, payload_bytes)?;
         let previous_segment = std::mem::replace(&mut self.active, ActiveSegment::new(&segment));
-        if previous_segment.layout == Layout::Packed && segment.layout != Layout::Packed {
-            tracing::info!("the log goes on in format 4, which releases before 0.1.3 cannot read");
-        }
         // Otherwise half a minute of writes might be left to sync when the log is closed, which has a deadline.
         if self.settings.durability == Durability::Os && self.background.is_started() {
             let background_error = Arc::clone(&self.background_error);

@@ -189,8 +189,6 @@ pub(super) struct SegmentTable {
     pub(super) first_index_min: Index,
     /// The index of the last entry. If the log is empty, it is one less than the index of the next entry.
     pub(super) last: Index,
-    /// Whether new segments must be packed, so that earlier releases can still read the log.
-    pub(super) must_stay_packed: bool,
     pub(super) quota: LogQuota,
     /// The size of all [spares](super::spare).
     pub(super) spare_bytes: u64,
@@ -210,9 +208,7 @@ impl SegmentTable {
     }
 
     pub(super) fn new(list: VecDeque<Segment>, last: Index) -> Self {
-        // Earlier releases cannot read a log with even one stamped segment, so packing would then gain nothing.
-        let must_stay_packed = list.iter().all(|segment| segment.layout == Layout::Packed);
-        Self { list, first_index_min: 0, last, must_stay_packed, quota: LogQuota::AMPLE, spare_bytes: 0 }
+        Self { list, first_index_min: 0, last, quota: LogQuota::AMPLE, spare_bytes: 0 }
     }
 
     pub(super) fn first(&self) -> Index {

@@ -123,14 +123,6 @@ impl Base {
         is_stored
     }
 
-    /// Stores the protocol versions of the members, which are `nodes`. Does nothing while the disk is full or stalled.
-    pub(super) fn store_versions(&mut self, now: Time, nodes: NodeSet, effects: &mut impl Effects) {
-        if self.storage.disk.obstacle().is_none() {
-            let stored = self.members.links.versions.store(now, nodes, effects);
-            self.or_fail(stored);
-        }
-    }
-
     fn send_stored(&self, to: NodeId, effects: &mut impl Effects) {
         if let Some(cluster) = self.introduction().stored {
             effects.send(to, &PeerMessage::Stored(cluster), None);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity, Welcome};
-use quorate_protocol::{CONFIGURATION_VERSION, Index, Member, NodeId, NodeSet, VERSION};
+use quorate_protocol::{Index, Member, NodeId, NodeSet};
 
 use super::base::Base;
 use super::members::Contents;
@@ -51,14 +51,14 @@ impl Node {
         Welcome { replica: to_replica.then(|| self.introduction()), ..welcome }
     }
 
-    /// Whether a hello for the node `wanted` is for this one (R26). Hellos of older releases name no node.
-    pub(crate) fn is_wanted(&self, wanted: Option<NodeId>) -> bool {
+    /// Whether a hello for the node `wanted` is for this one (R26).
+    pub(crate) fn is_wanted(&self, wanted: NodeId) -> bool {
         Self::is_hello_for(self.base.members.identity().node, wanted)
     }
 
     /// Like [`is_wanted`](Self::is_wanted), for the node with the number `own`.
-    pub(crate) fn is_hello_for(own: NodeId, wanted: Option<NodeId>) -> bool {
-        wanted.is_none_or(|wanted| wanted == own) || is_on(Mutant::HelloForAnyNode)
+    pub(crate) fn is_hello_for(own: NodeId, wanted: NodeId) -> bool {
+        wanted == own || is_on(Mutant::HelloForAnyNode)
     }
 
     /// Like [`meet`](Self::meet), for a replica that has connected to this node, and gives `address` as its own.
@@ -120,11 +120,6 @@ impl Node {
         };
     }
 
-    /// Records the protocol version that a replica speaks.
-    pub fn note_version(&mut self, node: NodeId, version: u16) {
-        self.base.members.links.versions.note(node, version);
-    }
-
     /// Connects this node to a replica whose connections it has accepted without knowing the replica's
     /// address. `address` is the `HOST:PORT` at which the replica says that other replicas connect to it.
     pub fn note_address(&mut self, node: NodeId, address: &str, effects: &mut impl Effects) {
@@ -140,20 +135,6 @@ impl Node {
     /// The `HOST:PORT` of each member, this node included, at which other members connect to it.
     pub fn member_addresses(&self) -> &BTreeMap<NodeId, String> {
         &self.base.members.addresses
-    }
-
-    /// The earliest protocol version whose replicas know all entries of the log. Older replicas must be refused.
-    pub fn replica_version_min(&self) -> u16 {
-        let Some(running) = self.phase.running() else { return VERSION };
-        let plain = if running.replica.members().is_configured() { CONFIGURATION_VERSION } else { VERSION };
-        running.version_of_extensions(&self.base).unwrap_or(plain)
-    }
-
-    /// The connected replicas that are too old for the log.
-    pub(crate) fn too_old_replicas(&self) -> NodeSet {
-        let (links, min) = (&self.base.members.links, self.replica_version_min());
-        let linked = links.connected.keys().chain(links.accepted.keys()).copied();
-        linked.filter(|node| links.versions.is_older(*node, min)).collect()
     }
 
     /// Whether this node may lack log entries that have changed the address of a member. A leader lacks none,

@@ -26,8 +26,7 @@ pub type ClientId = u64;
 /// The `store_…` methods that have a result return only when the data is durable. All others return at once. If they have a
 /// result, it comes back as an [`Event`](super::Event).
 pub trait Effects {
-    /// Sends a message to another replica, if this node is connected to it. A replica of an older release gets
-    /// no postscript.
+    /// Sends a message to another replica, if this node is connected to it.
     fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, postscript: Option<&Postscript>);
 
     /// Answers a client, if it is still connected.
@@ -114,28 +113,8 @@ pub trait Effects {
         Ok(())
     }
 
-    /// Stores that releases before 0.1.2 cannot read this node's data. Returns when this is durable.
-    fn store_extended(&mut self) -> Result<(), DirectoryError> {
-        Ok(())
-    }
-
-    /// Stores that release 0.1.2 cannot read this node's data, because the node's region is upgraded.
-    fn store_upgraded(&mut self) -> Result<(), DirectoryError> {
-        Ok(())
-    }
-
-    /// Stores the protocol version of each other member. Returns when this is durable.
-    fn store_versions(&mut self, _: &BTreeMap<NodeId, u16>) -> Result<(), DirectoryError> {
-        Ok(())
-    }
-
     /// Stores the running checksum of the applied entries at these indexes, in the background (R31).
-    fn store_checksum(&mut self, _: &BTreeMap<Index, u32>) {}
-
-    /// Like [`store_checksum`](Self::store_checksum), with the upper half, which covers what the entries did.
-    fn store_wide_checksum(&mut self, marks: &BTreeMap<Index, u64>) {
-        self.store_checksum(&marks.iter().map(|(index, sum)| (*index, *sum as u32)).collect());
-    }
+    fn store_checksum(&mut self, _: &BTreeMap<Index, u64>) {}
 
     /// Connects this node to the other members in this map, at their `HOST:PORT`, and to no other node. Only
     /// production uses it, because tests connect the nodes themselves.

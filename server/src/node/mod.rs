@@ -108,7 +108,7 @@ impl Node {
     /// or has only one member. Otherwise it starts when the cluster forms.
     pub fn new(mut settings: NodeSettings, mut state: State, counters: Arc<LogCounters>) -> Self {
         settings.lease = settings.lease.filter(|lease| !lease.is_zero());
-        let (versions, last_time) = (std::mem::take(&mut state.versions), state.last_time);
+        let last_time = state.last_time;
         let stage = match state.mark {
             Some(Mark::SecondCluster) => Stage::Stopped,
             _ if state.recovered.hard_state.term == 0 => Stage::New(None),
@@ -116,7 +116,7 @@ impl Node {
         };
         let split_brain = SplitBrain::new(std::mem::take(&mut state.predecessors), stage);
         let (storage, identity, recovered) = Storage::new(&settings, state, counters);
-        let members = Members::new(identity, versions, split_brain, last_time, &settings);
+        let members = Members::new(identity, split_brain, last_time, &settings);
         let mut node =
             Self { base: Base::new(settings, members, storage), phase: Phase::Forming(recovered.into()) };
         node.run_if_formed();

@@ -38,8 +38,7 @@ use super::{Message, Output, Replica};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ballot {
     pub(super) member: Member,
-    /// The sender knew that an admission of it at or before this index is committed. Older releases do not say,
-    /// so it is 0 for them.
+    /// The sender knew that an admission of it at or before this index is committed. 0 if it did not say.
     pub(super) admitted_by: Index,
 }
 

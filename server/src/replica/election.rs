@@ -20,7 +20,7 @@
 //!
 //! # Limits
 //!
-//! A candidate drops votes that take longer than 10 s, or 16 election timeouts if the voter's release is before 0.1.3.
+//! A candidate drops votes that take longer than 10 s.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -526,10 +526,6 @@ impl Replica {
         if vote.term > self.hard_state.term {
             return self.enter_term(now, vote.term, None);
         }
-        // A follower sends its leader a pre-vote to say that the follower could be elected.
-        if vote.pre_vote && vote.granted && vote.term == self.hard_state.term {
-            self.note_electable_follower(from.member.node);
-        }
         if vote.pre_vote && vote.granted && self.count_requested_pre_vote(now, from) {
             return self.finish_requested_pre_vote(now);
         }
@@ -585,7 +581,8 @@ impl Replica {
     pub(super) fn receive_timeout_now(&mut self, now: Time, from: NodeId, message: &TimeoutNow) {
         let is_from_leader = message.term == self.hard_state.term && self.leader == Some(from);
         let may_campaign = self.may_campaign() && self.repair_target.is_none();
-        // A leader that names a number of votes only wants to know whether this node would get them.
+        // A leader of release 0.1.7 may name a number of votes. It then only wants to know whether this node
+        // would get them.
         let should_campaign = message.needs == 0;
         let deadline = now + self.silence_timeout();
         let required_votes = if should_campaign { votes_needed(self.quorums()) } else { message.needs };

@@ -183,7 +183,7 @@ impl Replica {
         };
         // A voter may have failed since the transfer began.
         if self.check_electable(now, to).is_ok() {
-            self.ask_to_campaign(now, to, 0);
+            self.ask_to_campaign(now, to);
         }
     }
 
@@ -197,9 +197,7 @@ impl Replica {
                 .is_some_and(|progress| progress.is_heard(now, silence_max) && progress.obstacle.is_none())
     }
 
-    /// Asks a follower to campaign. If `needs` is not 0, the follower does not campaign, but finds out
-    /// whether `needs` replicas would vote for it.
-    pub(super) fn ask_to_campaign(&mut self, now: Time, to: NodeId, needs: u8) {
+    pub(super) fn ask_to_campaign(&mut self, now: Time, to: NodeId) {
         if let Role::Leader(leader) = &mut self.role {
             // The others may now vote for that follower. So this leader must not rely on its lease any more
             // (R22).
@@ -209,11 +207,8 @@ impl Replica {
             }
         }
         let term = self.hard_state.term;
-        self.note(match needs {
-            0 => format!("asked node {to} to start an election"),
-            _ => format!("asked node {to} whether {needs} nodes would vote for it"),
-        });
-        self.send_small(to, PeerMessage::TimeoutNow(TimeoutNow { term, needs }));
+        self.note(format!("asked node {to} to start an election"));
+        self.send_small(to, PeerMessage::TimeoutNow(TimeoutNow { term, needs: 0 }));
     }
 
     /// The follower that should lead next: `requested_node`, or else the best. `None` if it could not take over now.

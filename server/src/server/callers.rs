@@ -64,7 +64,7 @@ impl Callers {
         stream.flush(Time::ZERO);
         let ReplicaHello { hello, wanted, .. } = ReplicaHello::parse(first_frame.as_ref()?).ok()?;
         let Role::Replica(caller) = hello.role else { return None };
-        let is_member = caller.formed && wanted == Some(self.node) && stream.check_node(caller.node).is_ok();
+        let is_member = caller.formed && wanted == self.node && stream.check_node(caller.node).is_ok();
         is_member.then_some(caller.advertise)
     }
 }

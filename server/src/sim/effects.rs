@@ -68,9 +68,6 @@ pub(crate) enum Stored {
     Held(Option<(Term, Index)>),
     Members,
     Mark,
-    Versions,
-    /// The mark in the identity that keeps older releases out.
-    Format,
 }
 
 /// A read of the log for a follower.
@@ -96,8 +93,6 @@ pub(crate) struct Recorder {
     pub(crate) slow: BTreeSet<ClientId>,
     /// After this number of effects, no client has room for the rest of the iteration.
     pub(crate) effects_with_room: usize,
-    /// The protocol version of each link; the newest if it is not here.
-    pub(super) versions: BTreeMap<NodeId, u16>,
     /// When the node next stores something, the power fails after this number of changes to the disk.
     pub(crate) torn_after: Option<u64>,
     /// How often the node has asked whether a client has room.
@@ -120,7 +115,6 @@ impl Recorder {
             urgent_verification_bytes: 0,
             checkpoint: None,
             slow: BTreeSet::new(),
-            versions: BTreeMap::new(),
             torn_after: None,
             effects_with_room: usize::MAX,
             looks_for_room: Cell::new(0),
@@ -158,8 +152,6 @@ pub(crate) fn encoded(message: &impl serde::Serialize) -> Vec<u8> {
 
 impl Effects for Recorder {
     fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, postscript: Option<&Postscript>) {
-        let postscript = postscript
-            .filter(|postscript| self.versions.get(&to).is_none_or(|known| *known >= postscript.version()));
         let message =
             postscript.map_or_else(|| encoded(message), |postscript| encoded(&(message, postscript)));
         self.recorded.push(Effect::Send { to, message });
@@ -239,23 +231,11 @@ impl Effects for Recorder {
         self.store(Stored::Mark, |own| mark.store(&own.disk, Path::new(DATA)))
     }
 
-    fn store_extended(&mut self) -> Result<(), DirectoryError> {
-        self.store(Stored::Format, |own| directory::store_extended(&own.disk, Path::new(DATA)))
-    }
-
-    fn store_upgraded(&mut self) -> Result<(), DirectoryError> {
-        self.store(Stored::Format, |own| directory::store_upgraded(&own.disk, Path::new(DATA)))
-    }
-
     fn store_identity(&mut self, identity: &Identity) -> Result<(), DirectoryError> {
         self.store(Stored::Identity(identity.clone()), |own| identity.store(&own.disk, Path::new(DATA)))
     }
 
-    fn store_versions(&mut self, versions: &BTreeMap<NodeId, u16>) -> Result<(), DirectoryError> {
-        self.store(Stored::Versions, |own| directory::store_versions(&own.disk, Path::new(DATA), versions))
-    }
-
-    fn store_wide_checksum(&mut self, marks: &BTreeMap<Index, u64>) {
+    fn store_checksum(&mut self, marks: &BTreeMap<Index, u64>) {
         self.recorded.push(Effect::Checksums(marks.clone()));
     }
 

@@ -12,7 +12,7 @@ use quorate_protocol::handshake::{HelloRefusal, ReplicaHello, ReplicaIdentity, R
 use quorate_protocol::peer::{Ack, Append, PeerMessage, Reject, RejectReason, RequestVote, Vote};
 use quorate_protocol::request::{Mutation, Write};
 use quorate_protocol::{
-    ClusterId, Durability, Incarnation, Leadership, NodeId, Quorums, VERSION, frame, limits, parse,
+    ClusterId, Durability, Incarnation, Leadership, NodeId, Quorums, REPLICA_VERSION, frame, limits, parse,
 };
 use rustix::process::Signal;
 
@@ -69,7 +69,7 @@ fn hear(socket: TcpStream, own: ReplicaIdentity, heard: &Sender<Heard>) -> Optio
         request_bytes_max: 0,
         in_flight_max: 0,
     };
-    let version = VERSION;
+    let version = REPLICA_VERSION;
     let node = own.node;
     let cluster = NAME.to_owned();
     let welcome = Welcome {
@@ -108,7 +108,7 @@ fn hear(socket: TcpStream, own: ReplicaIdentity, heard: &Sender<Heard>) -> Optio
 fn dial(cluster: &Cluster, to: u8, own: &ReplicaIdentity) -> Raw {
     wait_for("a welcome", || {
         let mut raw = Raw::try_connect(cluster.addresses.peer(to))?;
-        raw.send(&replica_hello(NAME, own));
+        raw.send(&replica_hello(NAME, own, to));
         match raw.message() {
             Reply::Welcome(_) => Some(raw),
             Reply::Refused(refusal) => panic!("refused: {refusal}"),
@@ -252,7 +252,7 @@ fn a_replica_with_the_leaders_number_and_another_disk_is_refused() {
     let mut scene = scene();
     let before = scene.settle();
     let mut raw = Raw::connect(scene.cluster.addresses.peer(2));
-    raw.send(&replica_hello(NAME, &identity(1, 0xfa15e)));
+    raw.send(&replica_hello(NAME, &identity(1, 0xfa15e), 2));
     match raw.message() {
         Reply::Refused(HelloRefusal::OtherIncarnation { node: refused, .. }) => assert_eq!(refused, node(1)),
         other => panic!("not refused: {other:?}"),

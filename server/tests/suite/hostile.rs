@@ -10,7 +10,7 @@ use crate::support::{
     Cluster, PROGRAM, Raw, Server, assert_serves, claim, client, command, framed, hello, node, replica_hello,
     request, wait_for,
 };
-use quorate_protocol::handshake::{Hello, HelloRefusal, MAGIC, ReplicaHello, ReplicaIdentity, Reply, Role};
+use quorate_protocol::handshake::{HelloRefusal, MAGIC, ReplicaIdentity, Reply, Role};
 use quorate_protocol::request::{
     Consistency, Mutation, Operation, Range, RangeEnd, Request, Write, WriteOptions,
 };
@@ -300,12 +300,10 @@ fn clients_at_the_peer_port_and_replicas_at_the_client_port_are_refused_by_role(
         raw.send(&hello("hostile", Role::Client));
         refusal(&mut raw);
         let mut raw = Raw::connect(cluster.addresses.client(id));
-        raw.send(&replica_hello("hostile", &impostor(3)));
+        raw.send(&hello("hostile", Role::Replica(impostor(3))));
         refusal(&mut raw);
-        let (mut raw, mut newest) = (Raw::connect(cluster.addresses.client(id)), Vec::new());
-        let hello = Hello { cluster: "hostile", authentication: &[], role: Role::Replica(impostor(3)) };
-        ReplicaHello::new(REPLICA_VERSION, hello, "", node(id)).encode(&mut newest);
-        raw.send(&newest);
+        let mut raw = Raw::connect(cluster.addresses.client(id));
+        raw.send(&replica_hello("hostile", &impostor(3), id));
         refusal(&mut raw);
     }
 }
@@ -320,7 +318,7 @@ fn replicas_that_are_not_of_the_cluster_are_refused_with_the_reason(cluster: &mu
         let port = cluster.addresses.peer(id);
         let refusal = |cluster: &str, identity: &ReplicaIdentity| {
             let mut raw = Raw::connect(port);
-            raw.send(&replica_hello(cluster, identity));
+            raw.send(&replica_hello(cluster, identity, id));
             let Reply::Refused(refusal) = raw.message() else { panic!("welcomed: {identity:?}") };
             raw.assert_closed();
             refusal

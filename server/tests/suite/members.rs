@@ -1,7 +1,7 @@
 //! Tests of changes of the members and the quorum, and of replicas of an older release, which do not know
 //! such changes.
 
-use std::net::{TcpListener, ToSocketAddrs};
+use std::net::ToSocketAddrs;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::Command;
@@ -10,16 +10,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
 use crate::alone::alone;
-use crate::support::{
-    Addresses, Cluster, PATIENCE, PROGRAM, Raw, Server, command, node, replica_hello, request, wait_for,
-};
+use crate::support::{Cluster, PATIENCE, PROGRAM, Raw, Server, command, node, request, wait_for};
 use quorate_client::{Client, Error};
-use quorate_protocol::handshake::{Hello, HelloError, HelloRefusal, ReplicaIdentity, Reply};
 use quorate_protocol::request::{Consistency, Operation, Request, Token};
 use quorate_protocol::response::{Outcome, Refusal, Response};
-use quorate_protocol::{
-    ConfigurationChange, Members, NodeId, Quorums, REPLICA_VERSION, VERSION, frame, parse,
-};
+use quorate_protocol::{ConfigurationChange, Members, NodeId, Quorums, frame, parse};
 use quorate_server::server::Resolver;
 use quorate_server::testing::TestCluster;
 use rustix::process::Signal;
@@ -367,46 +362,6 @@ fn a_node_logs_once_that_it_was_removed() {
         log.contains(REMOVED).then_some(log)
     });
     assert_eq!(log.matches(REMOVED).count(), 1, "{log}");
-}
-
-#[test]
-fn a_replica_of_an_older_release_is_told_to_upgrade_once_the_members_have_changed() {
-    let cluster = cluster_of_one();
-    let address = cluster.peer_address(node(1)).unwrap();
-    let members = ask(&cluster, Operation::Members).unwrap();
-    let older = ReplicaIdentity { node: node(2), ..members.identity };
-    let refusal = || {
-        let mut raw = Raw::connect(address.parse().unwrap());
-        raw.send(&replica_hello("test", &older)); // In the protocol version of the older release.
-        match raw.message() {
-            Reply::Refused(refusal) => refusal,
-            other => panic!("not refused: {other:?}"),
-        }
-    };
-    assert_eq!(refusal(), HelloRefusal::UnknownNode(node(2)));
-    let other_name = address.replace("127.0.0.1", "localhost");
-    change(&cluster, &ConfigurationChange::SetAddress { node: node(1), address: other_name });
-    assert!(refusal().to_string().contains("upgrade node 2"), "{}", refusal());
-}
-
-#[test]
-fn a_replica_of_an_older_release_is_offered_its_own_version() {
-    let (addresses, directory) = (Addresses::take(), tempfile::tempdir().unwrap());
-    let older = TcpListener::bind(addresses.peer(2)).unwrap();
-    let mut command = command(PROGRAM);
-    command.args(["--id", "1", "--quorum", "2", "--listen", &addresses.client(1).to_string(), "--data"]);
-    command.arg(directory.path().join("data"));
-    for id in 1..=2 {
-        command.args(["--replica", &format!("{id}={}", addresses.peer(id))]);
-    }
-    let _server = Server::start(command, &directory.path().join("log"));
-    let mut first = Raw::over(older.accept().unwrap().0);
-    assert_eq!(Hello::parse(&first.body().unwrap()), Err(HelloError::Version(REPLICA_VERSION)));
-    let mut refusal = Vec::new();
-    frame::encode(&Reply::Refused(HelloRefusal::Version(VERSION)), &mut refusal);
-    first.send(&refusal);
-    let mut second = Raw::over(older.accept().unwrap().0);
-    assert!(Hello::parse(&second.body().unwrap()).is_ok());
 }
 
 #[test]

@@ -1,14 +1,14 @@
 //! Tests of the links between replicas. Clients cannot take their connections, a follower receives no more
-//! than it can apply, and a replaced link has no effect any more.
+//! than it can apply, a replaced link has no effect any more, and a release that is too old is refused.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::thread;
 
 use crate::support::{
     Addresses, PROGRAM, Raw, Server, client, command, hello, node, replica_hello, wait_for,
 };
 use quorate_protocol::entry::{self, Payload};
-use quorate_protocol::handshake::{Hello, HelloRefusal, ReplicaHello, ReplicaIdentity, Reply, Role};
+use quorate_protocol::handshake::{Hello, HelloRefusal, MAGIC, ReplicaHello, ReplicaIdentity, Reply, Role};
 use quorate_protocol::peer::{Append, PeerMessage};
 use quorate_protocol::request::{Mutation, Write};
 use quorate_protocol::{
@@ -128,7 +128,7 @@ fn leader() -> ReplicaIdentity {
 
 /// Introduces the test as the leader. Returns the link and the cluster's id.
 fn introduce(mut link: Raw) -> Option<(Raw, ClusterId)> {
-    link.send(&replica_hello(CLUSTER, &leader()));
+    link.send(&replica_hello(CLUSTER, &leader(), 2));
     let Reply::Welcome(welcome) = link.message() else { return None };
     Some((link, welcome.replica?.stored?))
 }
@@ -189,12 +189,57 @@ fn what_a_link_still_holds_when_there_is_another_is_not_heard() {
 #[test]
 fn a_hello_for_another_node_is_told_who_answers_and_leaves_the_link_of_its_sender_alone() {
     let (follower, mut link) = Follower::start();
-    let (mut stray, mut bytes) = (Raw::connect(follower.pair.addresses.peer(2)), Vec::new());
-    let hello = Hello { cluster: CLUSTER, authentication: &[], role: Role::Replica(leader()) };
-    ReplicaHello::new(REPLICA_VERSION, hello, "", node(4)).encode(&mut bytes);
-    stray.send(&bytes);
+    let mut stray = Raw::connect(follower.pair.addresses.peer(2));
+    stray.send(&replica_hello(CLUSTER, &leader(), 4));
     assert!(matches!(stray.message(), Reply::Welcome(welcome) if welcome.node == node(2)));
     assert_eq!(stray.body(), None, "it is closed");
     link.send(&append(1));
     wait_for("the entry", || (follower.progress() == (1, 1)).then_some(()));
+}
+
+fn too_old(version: u16) -> String {
+    format!(
+        "node 1 runs a release that is too old, with protocol version {version}: first upgrade it to 0.1.7"
+    )
+}
+
+#[test]
+fn a_replica_that_dials_with_a_version_before_11_is_told_to_upgrade() {
+    let pair = Pair::new();
+    let server = pair.start(2, &[]);
+    let reply_to = |version: u16| {
+        let hello = Hello { cluster: CLUSTER, authentication: &[], role: Role::Replica(leader()) };
+        let mut bytes = Vec::new();
+        // Versions 6 and 7 have each added a field.
+        match version {
+            5 => hello.encode(&mut bytes),
+            6 => frame::encode(&(MAGIC, version, hello, ""), &mut bytes),
+            _ => ReplicaHello::new(version, hello, "", node(2)).encode(&mut bytes),
+        }
+        let mut raw = wait_for("the server", || Raw::try_connect(pair.addresses.peer(2)));
+        raw.send(&bytes);
+        raw.message::<Reply>()
+    };
+    for version in 5..=10 {
+        assert_eq!(reply_to(version), Reply::Refused(HelloRefusal::OtherSettings(too_old(version))));
+    }
+    assert!(matches!(reply_to(11), Reply::Welcome(welcome) if welcome.version == 11));
+    wait_for("the warning", || server.log().contains(&too_old(5)).then_some(()));
+    assert_eq!(server.log().matches("too old").count(), 1, "{}", server.log());
+}
+
+#[test]
+fn a_replica_that_answers_with_a_version_before_11_is_not_offered_it_and_is_logged_once() {
+    let pair = Pair::new();
+    let older = TcpListener::bind(pair.addresses.peer(1)).unwrap();
+    let server = pair.start(2, &[]);
+    for _ in 0..4 {
+        let mut raw = Raw::over(older.accept().unwrap().0);
+        assert_eq!(ReplicaHello::parse(&raw.body().unwrap()).unwrap().version, REPLICA_VERSION);
+        let mut refusal = Vec::new();
+        frame::encode(&Reply::Refused(HelloRefusal::Version(10)), &mut refusal);
+        raw.send(&refusal);
+    }
+    wait_for("the warning", || server.log().contains(&too_old(10)).then_some(()));
+    assert_eq!(server.log().matches("too old").count(), 1, "{}", server.log());
 }

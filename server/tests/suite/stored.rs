@@ -255,8 +255,9 @@ fn a_configured_leader_and_its_follower_go_on_with_durability_os() {
 fn three_nodes_are_the_cluster_that_they_were_also_the_one_that_was_killed() {
     for (release, revision) in RELEASES {
         let mut nodes = Nodes::new(release, "three", 3, &["--cluster", "kept"]);
-        let identities =
-            |nodes: &Nodes| [1, 2, 3].map(|node| fs::read(nodes.data(node).join("identity")).unwrap());
+        // A start raises the version in the header, which has 20 bytes.
+        let payload = |path| fs::read(path).unwrap().split_off(20);
+        let identities = |nodes: &Nodes| [1, 2, 3].map(|node| payload(nodes.data(node).join("identity")));
         let before = identities(&nodes);
         let client = nodes.start();
         let mut expected = kept();

@@ -87,7 +87,6 @@ fn a_new_node_has_the_identity_of_the_cluster_and_knows_its_members() {
     assert_eq!(identity.clone().into_formed(), *identity, "it did not form a cluster of one");
     let known = load_configuration(&RealDisk, directory.path()).unwrap();
     assert_eq!(known, Some(members.configuration));
-    assert_eq!(fs::read(directory.path().join(IDENTITY)).unwrap()[8], 3, "older releases refuse it");
 }
 
 #[test]

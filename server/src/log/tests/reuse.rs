@@ -326,16 +326,16 @@ fn a_copy_keeps_its_files_from_being_reused_and_without_locks_it_notices_their_r
 }
 
 #[test]
-fn a_packed_log_stays_packed_until_stamps_are_allowed_and_its_files_are_not_used_again() {
+fn a_packed_log_goes_on_with_stamps_and_its_files_are_not_used_again() {
     let disk = SimDisk::default();
     let packed = LogSettings { durability: Durability::Os, ..SETTINGS };
-    drop(Log::open(Arc::new(disk.clone()), LOG.into(), packed, 0).unwrap());
-    let (mut log, _) = open_simulated(&disk, 5).unwrap();
+    let (mut log, _) = Log::open(Arc::new(disk.clone()), LOG.into(), packed, 0).unwrap();
     log.restart(10).unwrap();
     fill_segment(&mut log);
     assert!(log.shared.lock().list.iter().all(|segment| segment.layout == Layout::Packed));
 
-    log.reader().allow_stamped_segments();
+    drop(log);
+    let (mut log, _) = open_simulated(&disk, 10).unwrap();
     let last_packed = log.last();
     append_next(&mut log, 1);
     assert_eq!((log.active.first, generation(&log)), (last_packed + 1, 0));
@@ -345,14 +345,6 @@ fn a_packed_log_stays_packed_until_stamps_are_allowed_and_its_files_are_not_used
     assert_eq!(contents(&log.reader()), indexes(1, 11..=last_packed + 4));
     log.drop_before(log.last()).unwrap();
     assert!(log.is_next_segment_stamped() && log.spares.is_empty() && log.reader().first() == last_packed);
-}
-
-#[test]
-fn a_log_that_crashed_without_a_segment_waits_until_stamps_are_allowed() {
-    let disk = SimDisk::default();
-    disk.create_directory(Path::new(LOG)).unwrap();
-    newest::store(&disk, Path::new(LOG), 0).unwrap();
-    assert!(!open_simulated(&disk, 5).unwrap().0.is_next_segment_stamped());
 }
 
 #[test]

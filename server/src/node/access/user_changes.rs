@@ -25,7 +25,7 @@ use quorate_protocol::extension::Write;
 use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::USERS_VERSION_KEY;
 use quorate_protocol::user::{self, ANONYMOUS, USERS_MAX, User};
-use quorate_protocol::{CONFIGURATION_VERSION, Index, Term, parse};
+use quorate_protocol::{Index, Term, parse};
 
 use super::audit::{shown, user_change};
 use super::{Access, Client};
@@ -130,12 +130,7 @@ impl Access {
         {
             self.check_protected(members.identity().node, leader.nodes())?;
         }
-        match members.links.older_than(CONFIGURATION_VERSION).next().filter(|_| !self.has_users()) {
-            Some(node) => Err(Refusal::NotReady(format!(
-                "node {node} runs an older release, which ignores the permissions of users: upgrade it first"
-            ))),
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     /// Checks whether the users would be valid after a write. The client that sends the write must still be

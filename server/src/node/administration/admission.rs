@@ -8,7 +8,6 @@
 //! disk that knows were lost next, the admission could never be committed again, nor anything after it.
 
 use quorate_protocol::extension::WriteResult;
-use quorate_protocol::peer::POSTSCRIPT_VERSION;
 use quorate_protocol::response::{Outcome, Receipt, Refusal};
 use quorate_protocol::{Index, Member, NodeId};
 
@@ -20,11 +19,6 @@ use crate::replica::AdmitError;
 
 /// Appends the entry that admits a replica, and returns its index.
 pub(crate) fn admit(context: &mut Context<'_>, node: NodeId) -> Result<Index, Refusal> {
-    // The votes of an older release do not say that the admission is committed, so an election could lack one.
-    let is_newcomer = context.replica.follower(node).is_some_and(|progress| !progress.voting);
-    if is_newcomer && context.base.members.links.older_than(POSTSCRIPT_VERSION).any(|older| older == node) {
-        return Err(Refusal::NotReady(format!("node {node} runs an older release: upgrade it first")));
-    }
     check_room_for_change(context)?;
     context.replica.admit(context.now, node).map_err(|error| match error {
         AdmitError::NotLeader => context.not_leader(),

@@ -16,8 +16,8 @@
 
 use quorate_protocol::response::{Outcome, Refusal};
 use quorate_protocol::{
-    CONFIGURATION_VERSION, Configuration, ConfigurationChange, ConfigurationError, ConfiguredMember, Index,
-    MemberRole, Members, NodeId,
+    Configuration, ConfigurationChange, ConfigurationError, ConfiguredMember, Index, MemberRole, Members,
+    NodeId,
 };
 
 use super::addresses::Trial;
@@ -187,13 +187,6 @@ fn begin_to_configure(
     }
     if changed.members().len() > current.members().len() && context.base.access.has_users() {
         context.base.access.check_protected(context.base.members.identity().node, changed.nodes())?;
-    }
-    // Each connected node gets the entry, also one that the entry removes.
-    if let Some(node) = context.base.members.links.older_than(CONFIGURATION_VERSION).next() {
-        return Err(Refusal::NotReady(format!(
-            "node {node} runs an older release, which does not know changes of the members and the quorum: \
-                 upgrade it first, or stop it if you remove it"
-        )));
     }
     context.replica.configure(context.now, &changed).map(|index| (index, None)).map_err(|error| match error {
         ConfigureError::NotLeader => ask_the_leader(context),

@@ -3,7 +3,7 @@
 //! A follower forwards such a request if its client cannot reach the leader. It checks the permissions and writes the
 //! audit line. It gets no answer, but sees who leads next.
 
-use quorate_protocol::peer::{HandOverRequest, Postscript, VITALS_VERSION};
+use quorate_protocol::peer::{HandOverRequest, Postscript};
 use quorate_protocol::response::{Outcome, Refusal};
 use quorate_protocol::{Leadership, NodeId, Term};
 
@@ -60,9 +60,6 @@ impl LeadershipTransfers {
             _ if members.identity().leadership != Leadership::Elected => HandOverError::Configured,
             Some(node) if node == from => HandOverError::LeadsAlready(node),
             Some(node) if !replica.nodes().contains(node) => HandOverError::Unknown(node),
-            _ if members.links.versions.is_older(from, VITALS_VERSION) => {
-                return Err(Refusal::Unsupported("its leader runs an older release: ask the leader".into()));
-            }
             _ => {
                 let request = HandOverRequest { term, to, applied: replica.applied() };
                 members.tell(from, &Postscript::HandOver(request), effects);

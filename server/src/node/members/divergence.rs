@@ -11,13 +11,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use quorate_protocol::peer::{CLOCKS_VERSION, PeerMessage, Postscript};
+use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet};
 
 use super::Members;
 use crate::directory::Mark;
 use crate::node::effects::Effects;
-use crate::node::storage::{Checksum, Samples};
+use crate::node::storage::Checksum;
 use crate::replica::{Replica, Time};
 
 /// A replica sends its checksum at this interval.
@@ -69,7 +69,7 @@ pub(super) struct Comparisons {
 #[derive(Debug)]
 struct Comparison {
     incarnation: Incarnation,
-    samples: Samples,
+    samples: Vec<(Index, u64)>,
     /// The index up to which a difference was first found. Later samples may not reach back as far.
     differs_at: Option<Index>,
     /// The last index at which the checksums were compared.
@@ -117,7 +117,7 @@ impl Members {
         *sent = now;
         others.retain(|node, _| replica.nodes().contains(*node));
         for to in self.links.connected.keys() {
-            let samples = checksum.samples(others.get(to).map_or(&[], |comparison| &comparison.samples.sums));
+            let samples = checksum.samples(others.get(to).map_or(&[], |comparison| &comparison.samples));
             // Another replica takes this node's side only if the two were found equal as far as the difference.
             // If a checkpoint has replaced this node's data since, later comparisons say nothing about it.
             let disputed = others.get(to).and_then(|comparison| comparison.differs_at);
@@ -126,12 +126,7 @@ impl Members {
                 |comparison: &Comparison| comparison.differs_at.is_none() && comparison.compared >= disputed;
             let may_differ = |node: &NodeId| *node != own && !others.get(node).is_some_and(is_equal);
             let differs_from = replica.nodes().iter().filter(may_differ).collect();
-            let postscript = if self.links.versions.is_older(*to, CLOCKS_VERSION) {
-                let samples = samples.into_iter().map(|(index, sum)| (index, sum as u32)).collect();
-                Postscript::Checksums { samples, differs_from }
-            } else {
-                Postscript::WideChecksums { samples, differs_from }
-            };
+            let postscript = Postscript::Checksums { samples, differs_from };
             effects.send(*to, &PeerMessage::Stored(cluster), Some(&postscript));
         }
     }
@@ -140,7 +135,7 @@ impl Members {
     pub(crate) fn compare(
         &mut self,
         from: Member,
-        samples: Samples,
+        samples: Vec<(Index, u64)>,
         differs_from: NodeSet,
         checksum: &Checksum,
         replica: &mut Replica,
@@ -153,7 +148,7 @@ impl Members {
         let known = others.get(&from.node).filter(|comparison| comparison.incarnation == from.incarnation);
         let known = known.and_then(|comparison| comparison.differs_at);
         let differs_at = known.or_else(|| checksum.first_difference(&samples));
-        let compared = checksum.last_in_common(&samples.sums);
+        let compared = checksum.last_in_common(&samples);
         others.insert(
             from.node,
             Comparison { incarnation: from.incarnation, samples, differs_at, compared, differs_from },

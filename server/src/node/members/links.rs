@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use quorate_protocol::health::{Problem, ProblemKind};
 use quorate_protocol::{Incarnation, Member, NodeId, NodeSet};
 
-use super::versions::Versions;
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
 
@@ -53,22 +52,11 @@ pub(crate) struct Links {
     pub(crate) accepted: BTreeMap<NodeId, Incarnation>,
     /// How this node's last attempt to connect to each member has ended. Nothing during the first one.
     pub(crate) attempts: BTreeMap<NodeId, LinkState>,
-    /// The protocol version with which each replica has last connected.
-    pub(crate) versions: Versions,
     /// For each member: the last time at which its link worked both ways, or neither way.
     symmetric_at: BTreeMap<NodeId, Time>,
 }
 
 impl Links {
-    pub(super) fn new(versions: BTreeMap<NodeId, u16>) -> Self {
-        Self { versions: Versions::new(versions), ..Self::default() }
-    }
-
-    /// The connected replicas that speak an earlier protocol version than this one.
-    pub(crate) fn older_than(&self, version: u16) -> impl Iterator<Item = NodeId> {
-        self.connected.keys().copied().filter(move |node| self.versions.is_older(*node, version))
-    }
-
     /// Whether a replica with the member's node number, but with another data directory, is connected.
     pub(super) fn has_rival(&self, member: Member) -> bool {
         let mut linked =

@@ -13,7 +13,6 @@ mod introductions;
 mod links;
 mod removal;
 mod split_brain;
-mod versions;
 
 use std::collections::BTreeMap;
 
@@ -57,7 +56,6 @@ pub(super) struct Members {
 impl Members {
     pub(super) fn new(
         identity: Identity,
-        versions: BTreeMap<NodeId, u16>,
         split_brain: SplitBrain,
         last_time: Timestamp,
         settings: &NodeSettings,
@@ -65,7 +63,7 @@ impl Members {
         let lease_ms = settings.lease.map_or(0, |lease| lease.as_millis() as u32);
         Self {
             formation: Formation::new(identity, settings.nodes, settings.advertise.clone(), lease_ms),
-            links: Links::new(versions),
+            links: Links::default(),
             clocks: Clocks::new(settings.election_seed, last_time),
             split_brain,
             comparisons: Comparisons::default(),

@@ -214,7 +214,7 @@ fn propose(context: &mut Context<'_>, writes: &mut Writes, step: Step) -> Result
     let (growth, storage) = (Store::growth_by(&step), &mut context.base.storage);
     storage.check_space(growth)?;
     storage.memory.admit(context.now, &storage.store, growth, false)?;
-    let index = writes.propose_step(context, "shards", &Payload::Shard(step.into()))?;
+    let index = writes.propose_step(context, &Payload::Shard(step.into()))?;
     context.base.storage.memory.appended(index, growth);
     Ok(index)
 }

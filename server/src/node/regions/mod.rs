@@ -33,7 +33,7 @@ use super::base::{Base, Context};
 use super::effects::{ClientId, Effects};
 use super::operation::Operation;
 use super::requester::Requester;
-use super::writes::{Writes, serving_region, version_of_step};
+use super::writes::{Writes, serving_region};
 use crate::replica::{Replica, Time};
 use crate::store::{Growth, Region, Store};
 
@@ -105,7 +105,6 @@ impl Regions {
                 if !matches!(step, Step::SetConditions(_)) {
                     check_and_trim_step(store, &mut step.clone(), context.time(effects)?)?;
                 }
-                writes.extension.check_members_know(context, version_of_step(step), feature_name(step))?;
                 tell(requester, Answer::Report(report(context, effects)?), effects);
             }
             Request::Survey => {
@@ -297,11 +296,6 @@ fn survey(base: &Base, report: Report) -> Survey {
     survey
 }
 
-/// The name of the feature that a step needs, for the refusal if a member's release is too old.
-fn feature_name(step: &Step) -> &'static str {
-    if step.upgrades() { "the newer rules of regions" } else { "regions" }
-}
-
 fn propose(
     context: &mut Context<'_>,
     writes: &mut Writes,
@@ -311,11 +305,7 @@ fn propose(
     check_and_trim_step(&context.base.storage.store, &mut step, now)?;
     context.base.check_disk(context.now, context.replica)?;
     let growth = admit(context, &mut step, now)?;
-    let index = writes.propose_step(
-        context,
-        feature_name(&step),
-        &extension::Payload::Region { now, step: step.into() },
-    )?;
+    let index = writes.propose_step(context, &extension::Payload::Region { now, step: step.into() })?;
     context.base.storage.memory.appended(index, growth);
     Ok(index)
 }

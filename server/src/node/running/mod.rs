@@ -18,7 +18,6 @@ use super::moves::Moves;
 use super::reads::Reads;
 use super::redirects::Redirects;
 use super::regions::Regions;
-use super::storage::Samples;
 use super::vitals::Monitor;
 use super::writes::{Verdict, Writes};
 use crate::log::Durable;
@@ -211,7 +210,6 @@ impl Running {
         base.storage.bound_snapshot(effects);
         self.report_sync_to_replica(base, now);
         base.storage.note_commit(&self.replica);
-        base.storage.mark_if_extended(now, effects)?;
         let was_deposed = self.notice_leadership(base);
         base.access.update_users_in_log(&self.replica);
         if base.members.has_accepted_non_member(&self.replica) {
@@ -234,11 +232,6 @@ impl Running {
     /// may need the vote of this node.
     pub(super) fn is_handing_over(&self) -> bool {
         self.replica.is_handing_over() || self.transfers_to_stop && self.replica.leader().is_none()
-    }
-
-    /// The earliest protocol version whose replicas know the extensions in the log; none if it has none.
-    pub(super) fn version_of_extensions(&self, base: &Base) -> Option<u16> {
-        self.writes.extension.version(&base.storage.store)
     }
 
     /// Whether committed entries can be applied, or reads or writes that are ready are not served yet.
@@ -313,26 +306,20 @@ impl Running {
                 effects,
             );
         }
-        let (samples, differs_from) = match postscript {
+        match postscript {
             Some(Postscript::Checksums { samples, differs_from }) => {
-                (Samples::narrow(&samples), differs_from)
+                let checksum = &base.storage.checksum;
+                base.members.compare(from, samples, differs_from, checksum, &mut self.replica, effects);
             }
-            Some(Postscript::WideChecksums { samples, differs_from }) => {
-                (Samples::wide(samples), differs_from)
-            }
-            Some(Postscript::ClockQuestion(question) | Postscript::Vitals(question, _))
-                if !base.is_failing() =>
-            {
-                let Base { members, is_stopping, .. } = base;
-                return members.answer_clock(now, from.node, question, *is_stopping, &self.replica, effects);
+            Some(Postscript::Vitals(question, _)) if !base.is_failing() => {
+                base.members.answer_clock(now, from.node, question, effects);
             }
             Some(Postscript::ClockAnswer(question, answer)) => {
                 base.members.read_clock(now, from.node, question, answer);
-                return self.compare_clocks(base, now, effects);
+                self.compare_clocks(base, now, effects);
             }
-            _ => return,
-        };
-        base.members.compare(from, samples, differs_from, &base.storage.checksum, &mut self.replica, effects);
+            _ => {}
+        }
     }
 
     fn compare_clocks(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
@@ -391,9 +378,6 @@ impl Running {
             false => self.reads.freshness.behind(now, &self.replica, base.settings.heartbeat).is_some(),
         };
         self.moves.progress.notice(base, now, has_caught_up);
-        if base.members.links.versions.all_know_stamps(base.members.others(self.replica.nodes())) {
-            base.storage.reader.allow_stamped_segments();
-        }
         if !base.is_failing() {
             base.storage.keep_room(now, &self.replica, base.members.identity(), effects);
         }
@@ -407,7 +391,6 @@ impl Running {
         base.sweep(now, self.replica.nodes(), self.replica.is_leader());
         if !base.is_failing() {
             base.members.send_checksums(now, &base.storage.checksum, &self.replica, effects);
-            base.store_versions(now, self.replica.nodes(), effects);
         }
     }
 

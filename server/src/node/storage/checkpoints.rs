@@ -438,7 +438,7 @@ impl Storage {
         tracing::info!(index, keys = self.store.keys(), "writing a checkpoint");
         self.checkpoints.planned_bytes = checkpoint::expected_bytes(&self.store);
         self.store.begin_snapshot();
-        effects.store_wide_checksum(self.checksum.mark());
+        effects.store_checksum(self.checksum.mark());
         if is_on(Mutant::LogDroppedEarly) {
             effects.log(LogCommand::DropBefore(index + 1));
         }

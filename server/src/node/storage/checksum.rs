@@ -4,7 +4,7 @@
 //! checkpoint whose entries the node has not summed, such as one from its leader. So two replicas compare by
 //! how much it has grown between two indexes, and replicas with equal entries can never seem to differ.
 //!
-//! The lower half of a term is the entry's own checksum, which is all that release 0.1.2 sums. The upper half has
+//! The lower half of a term is the entry's own checksum. The upper half has
 //! the entry's result, and the store's numbers of keys and bytes after it. Any change of the terms needs a new
 //! version of the protocol and of the file `checksum`.
 
@@ -23,25 +23,6 @@ const RECENT_MAX: usize = 1 << 14;
 
 /// The checksum is also remembered at each multiple of this index, so that replicas that are far apart can compare.
 const MARK_EVERY: Index = 1 << 12;
-
-/// A replica's checksum at a few ascending indexes.
-#[derive(Debug)]
-pub(crate) struct Samples {
-    pub(crate) sums: Vec<(Index, u64)>,
-    /// The bits of each sum that the replica has sent.
-    mask: u64,
-}
-
-impl Samples {
-    pub(crate) fn wide(sums: Vec<(Index, u64)>) -> Self {
-        Self { sums, mask: u64::MAX }
-    }
-
-    /// The samples of release 0.1.2, which cover only the entries.
-    pub(crate) fn narrow(sums: &[(Index, u32)]) -> Self {
-        Self { sums: sums.iter().map(|&(index, sum)| (index, sum.into())).collect(), mask: u32::MAX.into() }
-    }
-}
 
 /// The running checksum of a node.
 #[derive(Debug)]
@@ -122,9 +103,9 @@ impl Checksum {
     }
 
     /// The first of a replica's samples up to which it differs from this node.
-    pub(crate) fn first_difference(&self, Samples { sums, mask }: &Samples) -> Option<Index> {
+    pub(crate) fn first_difference(&self, peer_samples: &[(Index, u64)]) -> Option<Index> {
         let mut offsets =
-            sums.iter().filter_map(|(index, sum)| Some((*index, sum.wrapping_sub(self.at(*index)?) & mask)));
+            peer_samples.iter().filter_map(|(index, sum)| Some((*index, sum.wrapping_sub(self.at(*index)?))));
         let (_, first) = offsets.next()?;
         offsets.find(|(_, offset)| *offset != first).map(|(index, _)| index)
     }
@@ -184,7 +165,7 @@ mod tests {
     /// Whether each of two nodes finds a difference, once they have heard each other.
     fn differ(one: &Checksum, other: &Checksum) -> [bool; 2] {
         [(one, other), (other, one)].map(|(receiver, sender)| {
-            receiver.first_difference(&Samples::wide(sender.samples(&receiver.samples(&[])))).is_some()
+            receiver.first_difference(&sender.samples(&receiver.samples(&[]))).is_some()
         })
     }
 

@@ -33,7 +33,7 @@ use space::Space;
 
 pub(super) use checkpoints::Checkpoints;
 pub(crate) use checkpoints::{CheckpointInterval, members_at};
-pub(super) use checksum::{Checksum, Samples};
+pub(super) use checksum::Checksum;
 pub(crate) use recovery::{Evidence, can_be_repaired, must_have_log, must_reach_checkpoint, raise_origin};
 pub use recovery::{Opened, RecoveryError, State, open};
 pub(crate) use space::{DiskNeeds, data_bytes_max};
@@ -68,10 +68,6 @@ pub(super) struct Storage {
     /// False while the store's keys are freed to make room for a checkpoint from the leader.
     has_keys: bool,
     pressure: Pressure,
-    /// When to record in the directory that the store is extended, if it is; `None` once that is done.
-    mark_at: Option<Time>,
-    /// Whether the directory also has to record that the store's region is upgraded.
-    marks_upgrade: bool,
 }
 
 impl Storage {
@@ -100,8 +96,6 @@ impl Storage {
             installed: None,
             has_keys: true,
             pressure: Pressure::None,
-            mark_at: Some(Time::ZERO),
-            marks_upgrade: false,
         };
         (storage, identity, recovered)
     }
@@ -121,26 +115,6 @@ impl Storage {
     #[inline]
     pub(super) fn can_apply(&self) -> bool {
         self.has_keys && !self.waits_for_checkpoint()
-    }
-
-    /// Closes the directory to releases that cannot read it, as soon as the store is extended.
-    #[inline]
-    pub(super) fn mark_if_extended(
-        &mut self,
-        now: Time,
-        effects: &mut impl Effects,
-    ) -> Result<(), NodeError> {
-        if self.store.region().is_some_and(|own| own.is_upgraded()) && !self.marks_upgrade {
-            (self.marks_upgrade, self.mark_at) = (true, Some(now));
-        }
-        if self.store.is_extended() && self.mark_at.take_if(|at| now >= *at).is_some() {
-            let stored = if self.marks_upgrade { effects.store_upgraded() } else { effects.store_extended() };
-            match stored {
-                Err(error) if error.is_shortage() => self.mark_at = Some(now + Time::from_secs(1)),
-                stored => stored?,
-            }
-        }
-        Ok(())
     }
 
     /// Gives the log a command, and expects its answer.

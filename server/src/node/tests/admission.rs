@@ -107,20 +107,6 @@ fn a_leader_whose_disk_is_full_refuses_a_session_only_for_now_if_another_is_to_l
     }
 }
 
-#[test]
-fn a_new_disk_is_admitted_only_with_a_release_whose_votes_name_what_is_committed() {
-    let mut world = World::formed(3, 2);
-    world.replace(3);
-    world.meet_all();
-    world.advance(HEARTBEAT);
-    world.settle();
-    world.machine(1).node.note_version(node_id(3), quorate_protocol::CONFIGURATION_VERSION);
-    let refusal = world.ask(1, Operation::Admit { node: node_id(3) }).refusal();
-    assert!(matches!(&refusal, Refusal::NotReady(why) if why.contains("upgrade it first")), "{refusal}");
-    world.machine(1).node.note_version(node_id(3), quorate_protocol::REPLICA_VERSION);
-    world.ask(1, Operation::Admit { node: node_id(3) }).receipt();
-}
-
 /// Asks the leader to admit a node until it succeeds. The follower `late` learns of each commit last.
 fn admit(world: &mut World, node: u8, late: u8) {
     for _ in 0..10 {

@@ -2,7 +2,6 @@
 
 use quorate_protocol::extension::{Condition, Expiry, Keys, Step, WriteResult};
 use quorate_protocol::health::ProblemKind;
-use quorate_protocol::peer::CLOCKS_VERSION;
 
 use super::failover::{cluster, leader_of, lose, run_briefly};
 use super::steps::{put, steps, written};
@@ -225,24 +224,15 @@ fn the_wrong_clock_of_a_stopped_node_completes_no_majority() {
 
 #[test]
 fn a_leader_that_can_compare_with_no_other_node_goes_on_and_believes_no_jump() {
-    for has_older_peers in [false, true] {
-        let mut world = World::formed(3, 1);
-        assert!(takes(&mut world, 1, "lock"));
-        world.restart(1);
-        if has_older_peers {
-            for other in [2, 3] {
-                world.machine(1).node.note_version(node_id(other), CLOCKS_VERSION - 1);
-                world.event(1, Event::Connected(member(other)));
-            }
-        } else {
-            wait(&mut world, 3);
-        }
-        assert_leads_and_expires(&mut world);
-        assert_eq!(alarmed(&mut world), NONE);
-        step_clock(&mut world, 1, 2);
-        assert_leads_and_expires(&mut world);
-        assert!(!takes(&mut world, 1, "lock"));
-    }
+    let mut world = World::formed(3, 1);
+    assert!(takes(&mut world, 1, "lock"));
+    world.restart(1);
+    wait(&mut world, 3);
+    assert_leads_and_expires(&mut world);
+    assert_eq!(alarmed(&mut world), NONE);
+    step_clock(&mut world, 1, 2);
+    assert_leads_and_expires(&mut world);
+    assert!(!takes(&mut world, 1, "lock"));
 }
 
 #[test]

@@ -295,21 +295,6 @@ fn a_node_that_joins_is_not_told_of_an_admission_that_may_be_truncated() {
 }
 
 #[test]
-fn nothing_changes_while_a_connected_node_runs_an_older_release() {
-    let (mut world, leader) = cluster(3, 2);
-    let other = node_id(follower(leader));
-    world.machine(leader).node.note_version(other, VERSION);
-    let answer = configure(&mut world, leader, ConfigurationChange::SetQuorum(3));
-    assert_not_ready(&answer, &format!("node {other} runs an older release"));
-    let answer = configure(&mut world, leader, ConfigurationChange::Remove { node: other });
-    assert_not_ready(&answer, &format!("node {other} runs an older release"));
-    assert_eq!(world.machine(leader).node.replica_version_min(), quorate_protocol::VERSION);
-    world.machine(leader).node.note_version(other, quorate_protocol::REPLICA_VERSION);
-    members(&configure(&mut world, leader, ConfigurationChange::SetQuorum(3)));
-    assert_eq!(world.machine(leader).node.replica_version_min(), quorate_protocol::CONFIGURATION_VERSION);
-}
-
-#[test]
 fn a_leader_that_is_cut_off_does_not_know_the_result_and_the_next_one_can_be_asked_again() {
     let (mut world, leader) = cluster(3, 2);
     world.request(leader, 1, 1, Operation::Configure(ConfigurationChange::SetQuorum(3)));

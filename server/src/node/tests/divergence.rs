@@ -1,7 +1,7 @@
 //! Tests of replicas that have applied different entries (R31).
 
 use quorate_protocol::entry::{self, Payload};
-use quorate_protocol::peer::{Append, CLOCKS_VERSION};
+use quorate_protocol::peer::Append;
 use quorate_protocol::request::Expected;
 
 use super::bounds::{retaining, write_checkpoints};
@@ -269,18 +269,4 @@ fn a_wrong_store_is_found_by_its_keys_its_bytes_or_a_result_although_all_entries
         wait(&mut world, 3);
         assert_eq!(verdict(&mut world, 3), Some((vec![1, 2], true)), "{fault:?}");
     }
-}
-
-#[test]
-fn a_replica_of_the_last_release_is_compared_by_its_entries() {
-    let mut world = World::formed(3, 2);
-    for (id, other) in [(1, 3), (2, 3), (3, 1), (3, 2)] {
-        world.machine(id).node.note_version(node_id(other), CLOCKS_VERSION - 1);
-    }
-    world.ask(1, set("b", "value"));
-    wait(&mut world, 3);
-    world.ids().for_each(|id| assert_eq!(verdict(&mut world, id), None));
-    mislead(&mut world, 1, &[3]);
-    wait(&mut world, 3);
-    assert_eq!(verdict(&mut world, 3), Some((vec![1, 2], true)));
 }

@@ -215,7 +215,7 @@ fn expiries_and_sums_come_back_from_a_checkpoint() {
         let header = world.machine(id).checkpoints.pop().expect("a checkpoint was due");
         super::disks::take_checkpoint(&mut world, id, &header);
         world.restart(id);
-        assert_eq!(world.machine(id).node.replica_version_min(), quorate_protocol::STEPS_VERSION);
+        assert!(world.machine(id).node.store().is_extended());
     }
     catch_up(&mut world);
     assert_eq!(sum(&mut world), extension::WriteResult::Counted(-7));

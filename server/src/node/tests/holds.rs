@@ -1,10 +1,10 @@
 //! Tests of a shard's leader during a move. The test is the mover, and the other shard.
 
+use quorate_protocol::ClusterId;
 use quorate_protocol::extension::{Expiry, Record, ValueKind};
 use quorate_protocol::shard::{
     self, Copied, Location, Map, MoveId, Page, Slots, Stage, State, Step, slot_of,
 };
-use quorate_protocol::{ClusterId, REPLICA_VERSION, SHARDS_VERSION, STEPS_VERSION};
 
 use super::sessions::{open_session, with_acks, write_in};
 use super::steps::{put, steps};
@@ -178,23 +178,6 @@ fn the_due_keys_of_a_move_without_a_mover_do_not_keep_others_from_expiring() {
     pass(&mut world, 4);
     let store = world.machine(1).node.store();
     assert!(store.get(b"b").is_none() && store.expiring_keys() == hidden);
-}
-
-#[test]
-fn a_cluster_becomes_a_shard_only_once_all_members_know_shards() {
-    let mut world = World::formed(3, 2);
-    world.ask_extension(1, 1, steps([put(b"k", Expiry::Never)])).result();
-    world.machine(1).node.note_version(node_id(3), SHARDS_VERSION - 1);
-    let refusal = world.ask_extension(1, MOVER, request(join(true))).refusal();
-    assert!(
-        matches!(&refusal, Refusal::Unsupported(why) if why.contains("node 3 runs an older")),
-        "{refusal}"
-    );
-    assert_eq!(world.machine(1).node.replica_version_min(), STEPS_VERSION);
-    world.machine(1).node.note_version(node_id(3), REPLICA_VERSION);
-    world.request_extension(1, MOVER, request(join(true)));
-    assert_eq!(world.machine(1).node.replica_version_min(), SHARDS_VERSION, "before the entry is committed");
-    assert_eq!(state(&world.only_answer(1)).owned, Slots::all());
 }
 
 /// The lines that this thread logs during `work`.

@@ -60,7 +60,7 @@ use quorate_protocol::request::{
 };
 use quorate_protocol::response::{Obstacle, Outcome, Receipt, Refusal, Response, Role, Status, WriteResult};
 use quorate_protocol::{
-    Durability, Incarnation, Index, Leadership, Member, NodeId, Quorums, VERSION, entry, limits, parse,
+    Durability, Incarnation, Index, Leadership, Member, NodeId, Quorums, entry, limits, parse,
 };
 
 use super::*;
@@ -342,7 +342,6 @@ impl World {
         let announcement = self.machine(other).node.announcement();
         let machine = self.machine(id);
         machine.meet(&introduction)?;
-        machine.node.note_version(introduction.node, quorate_protocol::REPLICA_VERSION);
         machine.node.note_announcement(introduction.node, announcement);
         let member = self.identity(other);
         self.links.insert((id, other));

@@ -1,6 +1,5 @@
 //! Tests of a leadership transfer that a follower passes on.
 
-use quorate_protocol::peer::VITALS_VERSION;
 use quorate_protocol::user::{Right, key_of};
 
 use super::failover::{cluster, leader_of, run_briefly};
@@ -29,7 +28,7 @@ fn a_follower_passes_a_transfer_on_and_a_late_copy_does_nothing() {
 }
 
 #[test]
-fn a_follower_passes_nothing_on_that_is_wrong_or_involves_an_older_release() {
+fn a_follower_passes_nothing_on_that_is_wrong() {
     let (mut world, leader, [asked, _]) = cluster();
     for to in [leader, 9] {
         assert!(matches!(
@@ -41,8 +40,6 @@ fn a_follower_passes_nothing_on_that_is_wrong_or_involves_an_older_release() {
         world.ask(asked, Operation::HandOver { to: None }).refusal(),
         Refusal::NotLeader { .. }
     ));
-    world.machine(asked).node.note_version(node_id(leader), VITALS_VERSION - 1);
-    assert!(matches!(world.ask_extension(asked, 1, hand_over(None)).refusal(), Refusal::Unsupported(_)));
 }
 
 #[test]

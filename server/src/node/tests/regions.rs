@@ -1,9 +1,9 @@
 //! Tests of a region's leader. The test is the operator, and the other regions.
 
+use quorate_protocol::ClusterId;
 use quorate_protocol::extension::{Action, Expiry};
 use quorate_protocol::health::ProblemKind;
 use quorate_protocol::region::{self, Conditions, Occupant, Page, Parcel, Roster, Stamp, Step, Version};
-use quorate_protocol::{ClusterId, PARCELS_VERSION, SHARDS_VERSION};
 
 use super::steps::{self, steps};
 use super::*;
@@ -18,19 +18,6 @@ pub(super) fn join(mut world: World, is_first: bool) -> (World, [Occupant; 3]) {
     let seats = [1, 2, 3].map(|id| roster.add(ClusterId([id; 16]), "name", &["host:1".into()]).unwrap());
     step(&mut world, Step::Join { roster, own: 0, is_first }).result();
     (world, seats)
-}
-
-#[test]
-fn a_region_is_upgraded_only_once_all_members_know_how() {
-    let (mut world, _) = join(World::formed(3, 2), true);
-    world.machine(1).node.note_version(node_id(3), SHARDS_VERSION);
-    for newer in [Step::Upgrade, Step::SetConditions(Conditions::Local)] {
-        assert!(step(&mut world, newer).refusal().to_string().contains("node 3 runs an older"));
-    }
-    assert_eq!(world.machine(1).node.replica_version_min(), SHARDS_VERSION);
-    world.machine(1).node.note_version(node_id(3), PARCELS_VERSION);
-    step(&mut world, Step::Upgrade).result();
-    assert_eq!(world.machine(1).node.replica_version_min(), PARCELS_VERSION);
 }
 
 #[test]

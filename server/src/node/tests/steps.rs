@@ -1,13 +1,12 @@
 //! Tests of writes that are made of steps: when a leader takes them, and from whom.
 
 use quorate_protocol::extension::{Action, Condition, Expiry, Keys, Step, ValueKind, WriteResult};
+use quorate_protocol::limits;
 use quorate_protocol::response::Obstacle;
 use quorate_protocol::user::{Right, key_of};
-use quorate_protocol::{REPLICA_VERSION, STEPS_VERSION, VERSION, limits};
 
 use super::users::{APP, ROOT, refused};
 use super::*;
-use crate::mutant::{Mutant, finds};
 
 pub(super) fn steps<'a>(steps: impl IntoIterator<Item = Step<'a>>) -> extension::Operation<'a> {
     let write = extension::Write::Steps(steps.into_iter().collect());
@@ -36,62 +35,13 @@ pub(super) fn written(answer: &Answer) -> WriteResult {
 }
 
 #[test]
-fn the_first_steps_wait_for_all_members_and_then_shut_out_older_releases() {
+fn the_first_steps_need_no_member_that_is_down() {
     let mut world = World::formed(3, 2);
-    let try_steps = |world: &mut World| world.ask_extension(1, 1, steps([add(b"n")]));
-    world.machine(1).node.note_version(node_id(3), STEPS_VERSION - 1);
-    for _ in ["connected", "stopped"] {
-        let refusal = try_steps(&mut world).refusal();
-        assert!(
-            matches!(&refusal, Refusal::Unsupported(why) if why.contains("node 3 runs an older")),
-            "{refusal}"
-        );
-        world.isolate(3);
-    }
-    let meet_node_2 = |world: &mut World| {
-        world.restart(1);
-        world.meet(1, 2).and(world.meet(2, 1)).unwrap();
-        for _ in 0..3 {
-            world.advance(HEARTBEAT);
-            world.settle();
-        }
-    };
-    assert!(world.flip(1, &Path::new(DATA).join(crate::directory::VERSIONS), |_| Some(0)));
-    meet_node_2(&mut world);
-    let refusal = try_steps(&mut world).refusal();
-    assert!(matches!(&refusal, Refusal::NotReady(why) if why.contains("not heard from node 3")), "{refusal}");
-    world.ask(1, set("old", "writes go on")).receipt();
-    assert_eq!(world.machine(1).node.replica_version_min(), VERSION);
-
-    world.machine(1).node.note_version(node_id(3), REPLICA_VERSION);
-    world.request_extension(1, 1, steps([add(b"n")]));
-    assert_eq!(world.machine(1).node.replica_version_min(), STEPS_VERSION, "before the entry is committed");
-    assert_eq!(written(&world.only_answer(1)), WriteResult::Counted(1));
-    meet_node_2(&mut world);
-    assert_eq!(written(&try_steps(&mut world)), WriteResult::Counted(2), "a node may be down from now on");
-}
-
-#[test]
-fn the_version_of_a_member_that_is_down_is_known_after_a_restart() {
-    for version in [REPLICA_VERSION, STEPS_VERSION - 1] {
-        let mut world = World::formed(3, 2);
-        world.machine(1).node.note_version(node_id(3), version);
-        world.advance(HEARTBEAT);
-        world.ids().for_each(|id| world.restart(id));
-        world.meet(1, 2).and(world.meet(2, 1)).unwrap();
-        world.advance(HEARTBEAT);
-        world.settle();
-        let answer = world.ask_extension(1, 1, steps([add(b"n")]));
-        match version {
-            REPLICA_VERSION => assert_eq!(written(&answer), WriteResult::Counted(1)),
-            _ => assert!(matches!(answer.refusal(), Refusal::Unsupported(_))),
-        }
-    }
-}
-
-#[test]
-fn a_leader_that_ignores_the_versions_is_found() {
-    finds(Mutant::VersionsIgnored, the_first_steps_wait_for_all_members_and_then_shut_out_older_releases);
+    world.ids().for_each(|id| world.restart(id));
+    world.meet(1, 2).and(world.meet(2, 1)).unwrap();
+    world.advance(HEARTBEAT);
+    world.settle();
+    assert_eq!(written(&world.ask_extension(1, 1, steps([add(b"n")]))), WriteResult::Counted(1));
 }
 
 #[test]
@@ -217,36 +167,4 @@ fn a_write_that_renews_more_than_watches_can_be_told_is_refused() {
     let answer = world.ask_extension(1, 1, steps(renew.into_iter().take(2)));
     assert_eq!(written(&answer), WriteResult::Applied { existed: 2 });
     assert_eq!(world.machine(1).node.store().history().oldest(), 0);
-}
-
-#[test]
-fn first_steps_that_a_checkpoint_replaces_shut_out_no_release() {
-    let mut world = World::led(3, 2, Leadership::Elected, |settings| {
-        (settings.checkpoint_interval_bytes, settings.tail_bytes_max) = (20_000, 0);
-        settings.log_retention_bytes = 0;
-    })
-    .form();
-    let former = world.wait_for_leader();
-    world.advance(HEARTBEAT);
-    world.settle();
-    world.request_extension(former, 1, steps([add(b"n")]));
-    world.ids().for_each(|id| world.machine(id).inbox.clear());
-    world.isolate(former);
-    for _ in 0..100 {
-        world.advance(HEARTBEAT);
-        world.settle();
-    }
-    let heir = world.wait_for_leader();
-    for _ in 0..3 {
-        while world.machine(heir).checkpoints.is_empty() {
-            world.ask(heir, set("key", &"v".repeat(10_000))).receipt();
-        }
-        let header = world.machine(heir).checkpoints.remove(0);
-        disks::take_checkpoint(&mut world, heir, &header);
-        world.settle();
-    }
-    assert_eq!(world.machine(former).node.replica_version_min(), STEPS_VERSION);
-    transfers::catch_up(&mut world);
-    assert!(world.status_without_rest(former).status().log_first > 1, "it has got a checkpoint");
-    assert_eq!(world.machine(former).node.replica_version_min(), VERSION);
 }

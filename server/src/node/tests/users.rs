@@ -274,21 +274,6 @@ fn no_user_ends_or_spoils_the_session_of_another_one() {
 }
 
 #[test]
-fn the_first_user_is_refused_while_a_connected_node_runs_an_older_release() {
-    let mut world = World::formed(3, 2);
-    let all = &[Right::Administer][..];
-    let add = |world: &mut World| set_users(world, 1, &[("root", all), (ANONYMOUS, all)]);
-    world.machine(1).node.note_version(node_id(2), VERSION);
-    let refusal = add(&mut world).refusal();
-    assert!(
-        matches!(&refusal, Refusal::NotReady(why) if why.contains("node 2 runs an older")),
-        "{refusal:?}"
-    );
-    world.machine(1).node.note_version(node_id(2), quorate_protocol::REPLICA_VERSION);
-    add(&mut world).receipt();
-}
-
-#[test]
 fn a_change_of_users_waits_for_the_one_before() {
     let mut world = with_users(3, 2);
     let (root, second) = (key_of("root"), key_of("second"));

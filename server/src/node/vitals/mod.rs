@@ -11,7 +11,7 @@ mod problems;
 use std::collections::BTreeMap;
 
 use quorate_protocol::health::{Problem, ProblemKind};
-use quorate_protocol::peer::{ClockQuestion, Postscript, VITALS_VERSION};
+use quorate_protocol::peer::{ClockQuestion, Postscript};
 use quorate_protocol::request::CONGESTED_PING_MS;
 use quorate_protocol::vitals::{Rank, Timings, Vitals};
 use quorate_protocol::{NodeId, NodeSet};
@@ -65,15 +65,10 @@ impl Monitor {
         question: ClockQuestion,
         effects: &mut impl Effects,
     ) {
-        let (members, asked) = (&context.base.members, Time::from_millis(question.asked_ms));
+        let asked = Time::from_millis(question.asked_ms);
         self.links.entry(to).or_insert_with(|| Link::new(asked)).ask(asked);
-        let postscript = match members.links.versions.is_older(to, VITALS_VERSION) {
-            true => Postscript::ClockQuestion(question),
-            false => {
-                Postscript::Vitals(question, context.replica.vitals_of(context.now, context.replica.node()))
-            }
-        };
-        members.tell(to, &postscript, effects);
+        let vitals = context.replica.vitals_of(context.now, context.replica.node());
+        context.base.members.tell(to, &Postscript::Vitals(question, vitals), effects);
     }
 
     pub(super) fn hear(

@@ -44,7 +44,6 @@ use queue::WriteQueue;
 use sessions::{EndingSessions, IdleSessions};
 use unapplied::Unapplied;
 
-pub(super) use extension::version_of_step;
 pub(super) use held::HeldWrite;
 pub(super) use placement::{check_copied, is_across_slots, serving_region};
 pub(super) use queue::{Delays, Verdict};
@@ -53,7 +52,7 @@ pub(super) use queue::{Delays, Verdict};
 #[derive(Debug)]
 pub(super) struct Writes {
     pub(super) acknowledgements: Acknowledgements,
-    pub(super) extension: ExtensionInLog,
+    extension: ExtensionInLog,
     pub(super) queue: WriteQueue,
     unapplied: Unapplied,
     placement: Placement,
@@ -98,7 +97,7 @@ impl Writes {
                 }
                 // An entry that cannot be read stops the node when it is applied.
                 if let Some(Ok(payload)) = entry.extension() {
-                    self.extension.note(entry.index, &payload);
+                    self.extension.note(entry.index);
                     self.placement.note(entry.index, &payload);
                 }
             }

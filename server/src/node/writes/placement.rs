@@ -10,7 +10,6 @@ use quorate_protocol::response::Refusal;
 use quorate_protocol::{Index, shard, user};
 
 use super::ack_level::AckLevel;
-use super::extension::version_of;
 use super::{Writes, check_renewals};
 use crate::mutant::{Mutant, is_on};
 use crate::node::base::Context;
@@ -101,14 +100,12 @@ impl Placement {
 }
 
 impl Writes {
-    /// Appends a step of a shard or a region. `feature` names it in the refusal, if a member does not know it.
+    /// Appends a step of a shard or a region.
     pub(in crate::node) fn propose_step(
         &mut self,
         context: &mut Context<'_>,
-        feature: &str,
         step: &Payload<'_>,
     ) -> Result<Index, Refusal> {
-        self.extension.check_members_know(context, version_of(step), feature)?;
         self.begin_to_lead(context.replica);
         let index = self.extension.append(context, step)?;
         self.placement.note(index, step);

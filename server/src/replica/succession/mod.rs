@@ -5,10 +5,8 @@
 //!
 //! - `rank`: how well a node would lead.
 //! - `hysteresis`: why a leader stays although another ranks higher.
-//! - `older`: nodes that report no vitals.
 
 mod hysteresis;
-mod older;
 mod rank;
 
 use std::cmp::Reverse;
@@ -21,7 +19,6 @@ use quorate_protocol::{NodeId, NodeSet, Term};
 use super::{Replica, Role, Time};
 use crate::mutant::{Mutant, is_on};
 use hysteresis::RankHysteresis;
-use older::PreVotePoll;
 
 /// Better nodes have this many election timeouts to replace a leader. Their own timeouts end within two.
 const HEAD_START_TIMEOUTS: u32 = 4;
@@ -86,7 +83,6 @@ pub(super) struct Succession {
     /// The leader whose appends this node drops.
     ignored_leader: Option<(NodeId, Term)>,
     hysteresis: Option<RankHysteresis>,
-    poll: PreVotePoll,
 }
 
 impl Replica {
@@ -106,7 +102,6 @@ impl Replica {
         } else {
             self.succession.outranked_for = Time::ZERO;
             self.succession.successors_tried = 0;
-            self.succession.poll = PreVotePoll::default();
             self.ignore_leader_if_congested(now);
             // Once the slow vote is given, the winner needs time to announce that it leads.
             let Survey { busy, silent, .. } = self.succession.survey;
@@ -120,7 +115,6 @@ impl Replica {
         let node = self.settings.node;
         let timeout = self.settings.election_timeout;
         let rank = self.rank(now, node);
-        self.poll_older_releases(now, rank);
         if rank == Rank::Fit && self.succession.outranked_for.is_zero() {
             self.succession.successors_tried = 0;
         }

@@ -98,6 +98,19 @@ impl Replica {
         vitals
     }
 
+    /// A node that has not reported yet is taken to reach what this one reaches.
+    fn presumed_vitals(&self, now: Time, node: NodeId) -> Vitals {
+        let own_vitals = self.own_vitals(now);
+        let mut vitals = Vitals::default();
+        vitals.not_voting = own_vitals.not_voting.without(node.into());
+        vitals.not_storing = own_vitals.not_storing.without(node.into());
+        vitals.slow = own_vitals.slow.without(node.into());
+        if !self.voting.newest.nodes.contains(node) {
+            vitals.ceiling = Rank::Unable;
+        }
+        vitals
+    }
+
     pub(super) fn own_vitals(&self, now: Time) -> Vitals {
         let survey = &self.succession.survey;
         let hysteresis = self.succession.hysteresis;

@@ -104,29 +104,17 @@ fn a_leader_whose_disk_hangs_together_with_others_stays_where_too_few_could_repl
     cluster.propose(b"value").expect("node 1 goes on with nodes 2 and 3");
 }
 
-/// A cluster with n = m, in which node 3 has paused. The leader has asked node 2 to collect pre-votes, and
-/// the request of node 2 waits at node 3.
-fn with_a_pause() -> Cluster {
-    let mut cluster = Cluster::elected(3, 3, |_| {});
-    while cluster.link(2, 3).queue.is_empty() {
-        cluster.advance(HEARTBEAT);
-        [(1, 2), (2, 1)].into_iter().for_each(|(from, to)| cluster.deliver(from, to));
-        assert!(cluster.now < Duration::from_secs(60), "no node is asked");
-    }
-    cluster
-}
-
+/// A leader of release 0.1.7 asks this of a follower whose vitals it lacks.
 #[test]
-fn a_replica_that_is_back_does_not_cost_the_leader_its_office() {
+fn a_follower_that_is_asked_to_count_pre_votes_tells_its_leader_and_does_not_campaign() {
     shows(Mutant::StandsUnasked, || {
-        let mut cluster = with_a_pause();
-        // Node 3 returns and answers all waiting messages. The leader accepts a write before node 2 has the
-        // pre-vote.
-        cluster.deliver(1, 3);
-        cluster.deliver(2, 3);
-        cluster.deliver(3, 1);
-        cluster.propose_to(1, b"value").expect("all are heard again");
-        cluster.deliver(3, 2);
+        let mut cluster = Cluster::elected(3, 3, |_| {});
+        let message = &PeerMessage::TimeoutNow(TimeoutNow { term: 1, needs: 3 });
+        cluster.iterate(2, |replica, now| replica.step(now, Input::Message { from: member(1), message }));
+        for (from, to) in [(2, 1), (2, 3), (1, 2), (3, 2)] {
+            cluster.deliver(from, to);
+        }
+        assert_eq!(cluster.link(2, 1).queue.len(), 1, "the offer to lead");
         pass(&mut cluster, 20);
         assert_eq!((cluster.leader(), cluster.replica(1).term()), (Some(1), 1));
         assert!(cluster.replica(1).elections().stepped_down == 0);
@@ -707,7 +695,7 @@ fn the_election_after_a_slow_drain_may_take_as_long_as_the_drain() {
     let mut cluster = transfer_behind_a_backlog(true);
     assert!(still_transfers_after(&mut cluster, 20));
     // The request to campaign is lost.
-    cluster.iterate(1, |replica, now| replica.ask_to_campaign(now, node(2), 0));
+    cluster.iterate(1, |replica, now| replica.ask_to_campaign(now, node(2)));
     cluster.link(1, 2).queue.clear();
     assert!(still_transfers_after(&mut cluster, 20));
     assert!(!still_transfers_after(&mut cluster, 4));

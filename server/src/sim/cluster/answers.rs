@@ -88,9 +88,7 @@ impl Cluster {
             (Question::Cancel(_) | Question::Other, _) => {}
             (Question::Configure, _) => self.change_answered(host, client, message),
             (Question::Watch(range, after), _) => self.check_watch(&mut asked, range, after, &answer),
-            (question, Answer::Released(Outcome::Refused(refusal))) => {
-                self.check_refusal(&asked, &question, refusal)
-            }
+            (question, Answer::Released(Outcome::Refused(refusal))) => self.check_refusal(&question, refusal),
             (question, Answer::Released(Outcome::Unknown { .. } | Outcome::Progress { .. }))
                 if is_write(&question) => {}
             (Question::Write(options, _), Answer::Released(Outcome::Stored { receipt })) => {
@@ -243,7 +241,7 @@ impl Cluster {
         count_if(matches!(query, Query::Range { reverse: true, .. }), Happened::ReverseScans);
     }
 
-    fn check_refusal(&self, asked: &Asked, question: &Question<'_>, refusal: &Refusal) {
+    fn check_refusal(&self, question: &Question<'_>, refusal: &Refusal) {
         let options =
             if let Question::Write(options, _) = question { *options } else { WriteOptions::default() };
         match refusal {
@@ -251,10 +249,6 @@ impl Cluster {
             // append to its log.
             Refusal::BadRequest(_)
                 if matches!(options.acks, Acks::Copies(_)) && self.workload.changes.is_some() => {}
-            // A leader knows of an upgrade only when that node has connected again.
-            Refusal::Unsupported(_) if asked.is_extension && self.older.has_run => {
-                count(Happened::RefusedForOlder)
-            }
             Refusal::BadRequest(_) | Refusal::Unsupported(_) | Refusal::BadFrame(_) | Refusal::TokenLost => {
                 panic!("a good request is refused: {refusal}");
             }

@@ -26,7 +26,6 @@ fn run(faulty: Moment) {
     }
     super::run(plan, workload, async move {
         cluster(|cluster| {
-            workload.older.into_iter().for_each(|older| cluster.begin_with_older(older));
             cluster.start_all();
             if !cluster.plan.settings.admits_replaced {
                 cluster.operator_looks();

@@ -10,7 +10,7 @@
 
 use quorate_protocol::request::Operation;
 use quorate_protocol::response::{Outcome, Refusal, Response};
-use quorate_protocol::{ConfigurationChange, Leadership, Member, Members, NodeId, STEPS_VERSION, parse};
+use quorate_protocol::{ConfigurationChange, Leadership, Member, Members, NodeId, parse};
 
 use super::configurations::MemberSet;
 use super::counts::Happened;
@@ -102,8 +102,7 @@ impl Cluster {
             0 => below(self.machines.len() as u64) as Host,
             _ => leader,
         };
-        // The previous release does not know such requests.
-        if self.machines[asked].life.as_ref().is_none_or(|life| life.version < STEPS_VERSION) {
+        if self.machines[asked].life.is_none() {
             return;
         }
         let appended = self.oracle.configurations.appended_at().count();

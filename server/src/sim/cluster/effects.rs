@@ -39,7 +39,7 @@ impl Cluster {
                 let (said, postscript) = PeerMessage::parse(message).expect("what a node sends can be read");
                 self.check_said(host, host_of(to), &said);
                 self.rounds.said(host, host_of(to), &said);
-                if let Some(Postscript::WideChecksums { samples, .. }) = postscript {
+                if let Some(Postscript::Checksums { samples, .. }) = postscript {
                     count_if(samples.len() > 1, Happened::Comparisons);
                 }
             }
@@ -68,7 +68,6 @@ impl Cluster {
             for entry in entry::iterate(entries).map(|entry| entry.expect("an entry for the log is whole")) {
                 if self.oracle.made(entry.index, (entry.term, checksum_of(entry.bytes)), previous) {
                     self.check_time_of_entry(host, &entry);
-                    self.check_entry_for_older(&entry);
                 }
                 previous = entry.term;
             }

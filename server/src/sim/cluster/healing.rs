@@ -23,7 +23,6 @@ const LIVENESS_BOUND: Moment = 10 * SECOND;
 
 pub(super) async fn heal() {
     let first = cluster(|cluster| {
-        cluster.upgrade();
         cluster.stop_changes();
         (0..cluster.machines.len()).for_each(|host| cluster.ask_and_depart(host));
         // A cluster that has not formed needs all its nodes.

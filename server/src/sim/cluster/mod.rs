@@ -11,8 +11,8 @@
 //! - What applications do with the client library: `applications`, `steps`, `watchers` and `locks`. The rules for
 //!   its results: `calls`, `counters` and `service`.
 //! - The faults that need the oracle: `harm`, `checkpoints` and `directories` for disks that lose data, `returns` for a
-//!   leader that comes back, `repeats` for copies of requests, `departed` for clients that leave, `changes` of the
-//!   members, and an `older` release. `growth` adds members before the faults, and empty nodes get `outdated` settings.
+//!   leader that comes back, `repeats` for copies of requests, `departed` for clients that leave, and `changes` of the
+//!   members. `growth` adds members before the faults, and empty nodes get `outdated` settings.
 //! - `healing`: the end of the faults. `absence`, `few`: what must not cost a healed cluster its leader.
 //! - `load`: other plans, which check the service under a steady load.
 
@@ -46,7 +46,6 @@ mod load;
 mod locks;
 mod model;
 mod mutants;
-mod older;
 mod oracle;
 mod outdated;
 mod plan;
@@ -77,7 +76,6 @@ use counters::Counters;
 use directories::{Next, Shuffle};
 use expiry::Gone;
 use model::Model;
-use older::Older;
 use oracle::Oracle;
 use plan::Workload;
 use requests::Asked;
@@ -108,7 +106,6 @@ struct Checks {
     returning: Option<Return>,
     shuffle: Option<Shuffle>,
     changes: Changes,
-    older: Older,
     /// Whether the applications make no new calls.
     is_quiet: bool,
 }
@@ -138,7 +135,6 @@ impl Scenario for Checks {
             Notice::Message(from, message) => {
                 cluster.hears(from, host, message);
                 cluster.hears_shuffled(from, host, message);
-                cluster.check_older(host, message);
             }
             Notice::Worked(event) => cluster.check_work(host, event),
             Notice::LogTakes { held } => cluster.machines[host].model.holdings.taken(held),

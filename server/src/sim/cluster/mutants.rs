@@ -7,7 +7,7 @@
 //!   second one (`replica/tests/late_answers.rs`).
 //! - `AdmitsWhileHandingOver`: it only costs less than a second without a leader
 //!   (`replica/tests/successors.rs`).
-//! - `StandsUnasked`: only a node of an older release is asked to count pre-votes (`replica/tests/successors.rs`).
+//! - `StandsUnasked`: only a leader of release 0.1.7 asks for a count of pre-votes (`replica/tests/successors.rs`).
 //! - `FormedPeerIgnored`: a single message must be lost while the cluster forms, and no node may restart
 //!   later (`node/tests/half_formed.rs`).
 //! - `CheckpointBelowNewest`: the next start gives up the older checkpoint, and nothing else is lost
@@ -68,7 +68,6 @@ pub(super) const MUTANTS: &[(Mutant, Option<u64>)] = &[
     (Mutant::ExpiriesNotInCheckpoint, Some(3)),
     (Mutant::BusyKeyNeverExpires, Some(1)),
     (Mutant::IncrementNotRemembered, None),
-    (Mutant::VersionsIgnored, Some(81)),
     (Mutant::JumpBelieved, None),
     (Mutant::MajorityOfClocksIgnored, None),
 ];

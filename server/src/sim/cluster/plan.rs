@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_protocol::peer::VITALS_VERSION;
-use quorate_protocol::{Leadership, NodeSet, Quorums, STEPS_VERSION, VERSION};
+use quorate_protocol::{Leadership, NodeSet, Quorums};
 
-use super::older::OlderPlan;
 use super::{Checks, Cluster, host_of};
 use crate::node::NodeSettings;
 use crate::sim::node::node_id;
@@ -34,7 +32,6 @@ pub(super) struct Workload {
     pub(super) lockers: usize,
     /// Average time between two requests to change the configuration; none if there are no such requests.
     pub(super) changes: Option<Moment>,
-    pub(super) older: Option<OlderPlan>,
     /// None if there are only the calls that all releases know.
     pub(super) steps: Option<StepPlan>,
 }
@@ -129,7 +126,7 @@ fn draw_focused((names, pairs): Focus) -> (Plan, Workload, Vec<Fault<Checks>>) {
     plan.leadership = Leadership::Elected;
     plan.fault_pause = one_of(&[100, 500]) * MILLISECOND;
     plan.disk = DiskPlan { hard_state_sync: 0, slow_in_1000: 0, ..plan.disk };
-    let mut workload = Workload { changes: None, older: None, ..Workload::draw(m.into()) };
+    let mut workload = Workload { changes: None, ..Workload::draw(m.into()) };
     workload.clients = ClientPlan { pause: 20 * MILLISECOND, writes_in_100: 70, ..workload.clients };
     (plan, workload, faults_named(names))
 }
@@ -142,7 +139,6 @@ fn draw_grown() -> (Plan, Workload, Vec<Fault<Checks>>) {
     plan.leadership = Leadership::Elected;
     let mut workload = Workload::draw(machines.into());
     workload.changes = Some(one_of(&[200, 600, 3000]) * MILLISECOND);
-    workload.older = None;
     workload.steps = workload.steps.map(|steps| StepPlan { only_jumping: None, ..steps });
     let of_disks = faults_named(&["empty disks", "empty disks", "earlier disks"]);
     (plan, workload, [of_disks, Cluster::some_faults()].concat())
@@ -203,8 +199,6 @@ impl Workload {
             // A change may leave a single voting member, which believes its clock.
             only_jumping: (m > 1 && changes.is_none() && one_in(2)).then(|| among(m)),
         });
-        let oldest = if changes.is_some() { VERSION } else { STEPS_VERSION - 1 };
-        let older = OlderPlan { host: among(m), version: one_of(&[oldest, oldest, VITALS_VERSION - 1]) };
         Self {
             clients: ClientPlan {
                 clients: 2 + among(4),
@@ -224,7 +218,6 @@ impl Workload {
             watchers: 1 + among(2),
             lockers: if steps.is_some() { one_of(&[0, 2, 3]) } else { 0 },
             changes,
-            older: (m > 1 && one_in(4)).then_some(older),
             steps,
         }
     }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use quorate_protocol::handshake::{Hello, HelloRefusal, Reply};
 use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::response::{Outcome, Refusal, Response};
-use quorate_protocol::{STEPS_VERSION, extension, parse, parse_prefix, reason};
+use quorate_protocol::{parse_prefix, reason};
 
 use super::event_loop::{Arrived, running};
 use super::network::Host;
@@ -95,10 +95,9 @@ impl<S: Scenario> World<S> {
         true
     }
 
-    /// Returns whether the node runs, and its release knows such a request.
+    /// Returns whether the node runs.
     fn pass_request(&mut self, host: Host, client: ClientId, request: Rc<[u8]>) -> bool {
-        let Some(life) = &self.machines[host].life else { return false };
-        if life.version < STEPS_VERSION && parse::<extension::Request<'_>>(&request).is_ok() {
+        if self.machines[host].life.is_none() {
             return false;
         }
         self.node_note(host, || format!("← c{client} {}", shown_request(&request)));

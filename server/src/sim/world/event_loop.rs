@@ -166,7 +166,7 @@ impl<S: Scenario> World<S> {
         if process.node.has_more_to_do() {
             self.want_iteration(host);
         }
-        self.close_unfit_links(host);
+        self.close_misled_links(host);
         self.carry_out(host);
         if let Some(alarm) = self.life(host).gathering.take_alarm() {
             // The node's clock may be 1 % slow, and each alarm is set only once.

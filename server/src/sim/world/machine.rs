@@ -5,7 +5,7 @@ use std::fmt::{self, Display, Write as _};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use quorate_protocol::{Durability, Incarnation, Member, NodeId, NodeSet, Quorums, REPLICA_VERSION};
+use quorate_protocol::{Durability, Incarnation, Member, NodeId, NodeSet, Quorums};
 
 use super::clock::WallClock;
 use super::drive::Drive;
@@ -72,9 +72,8 @@ pub(crate) struct Machine<Model> {
     pub(crate) disk: SimDisk,
     pub(crate) incarnation: Incarnation,
     pub(crate) has_formed: bool,
-    /// What the next process gets: its members, the protocol version of its release, and its memory limit.
+    /// What the next process gets: its members and its memory limit.
     pub(crate) listed: Listed,
-    pub(crate) version: u16,
     pub(crate) memory_bytes_max: u64,
     pub(crate) life: Option<Life>,
     /// The number of processes that have started.
@@ -88,8 +87,6 @@ pub(crate) struct Machine<Model> {
 /// One run of a node's process.
 pub(crate) struct Life {
     pub(crate) process: Process,
-    /// The protocol version that the node speaks with other replicas.
-    pub(crate) version: u16,
     /// Whether a fault of the disk may end the process.
     pub(crate) may_die: bool,
     /// Whether the replica has had a tick, so that the node would notice a jump of its wall clock.
@@ -114,10 +111,9 @@ pub(crate) struct Life {
 }
 
 impl Life {
-    fn new(process: Process, version: u16) -> Self {
+    fn new(process: Process) -> Self {
         Self {
             process,
-            version,
             may_die: false,
             has_read_clock: false,
             inbox: Vec::new(),
@@ -174,7 +170,6 @@ impl<Model: Default> Machine<Model> {
             incarnation: founder(host),
             has_formed: false,
             listed,
-            version: REPLICA_VERSION,
             memory_bytes_max: plan.settings.memory_bytes_max,
             life: None,
             lives: 0,
@@ -272,7 +267,7 @@ impl<S: Scenario> World<S> {
         };
         let members = process.node.member_addresses().keys().copied().collect();
         machine.lives += 1;
-        machine.life.insert(Life::new(process, machine.version)).spawn(threads::write_log::<S>(host));
+        machine.life.insert(Life::new(process)).spawn(threads::write_log::<S>(host));
         Self::listen(host, CLIENT_PORT, clients::serve::<S>);
         Self::listen(host, REPLICA_PORT, peers::serve::<S>);
         self.connect_to(host, members);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_lite::future;
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity};
-use quorate_protocol::peer::{POSTSCRIPT_VERSION, PeerMessage};
+use quorate_protocol::peer::PeerMessage;
 use quorate_protocol::{Member, NodeId, NodeSet, parse};
 use serde::{Deserialize, Serialize};
 
@@ -48,7 +48,6 @@ pub(super) struct Peers {
 #[derive(Serialize, Deserialize)]
 struct Greeting {
     identity: ReplicaIdentity,
-    version: u16,
     address: String,
     /// The node for which it is meant.
     wanted: NodeId,
@@ -145,10 +144,9 @@ async fn dial<S: Scenario>(
     with(|world: &mut World<S>| {
         let met = world.meet(host, &welcome, |process, peer, _| process.meet(peer));
         world.carry_out(host);
-        let version = met.map_err(|_| LinkFault::Refused)?;
+        met.map_err(|_| LinkFault::Refused)?;
         let stream = Rc::new(stream);
         world.hang_up(host, to);
-        world.life(host).process.effects.versions.insert(to, version);
         world.life(host).peers.outgoing.insert(to, stream.clone());
         world.node_note(host, || format!("has connected to {to}"));
         world.tell(host, Event::Connected(welcome.member()));
@@ -192,32 +190,23 @@ impl<S: Scenario> World<S> {
         let life = self.life(host);
         let identity = life.process.node.introduction();
         let address = life.process.node.member_addresses().get(&identity.node).cloned().unwrap_or_default();
-        Greeting { identity, version: life.version, address, wanted }
+        Greeting { identity, address, wanted }
     }
 
-    /// Introduces another node. Returns the protocol version that both know.
-    fn meet(&mut self, host: Host, peer: &Greeting, meet: Meet) -> Result<u16, HelloRefusal> {
+    /// Introduces another node.
+    fn meet(&mut self, host: Host, peer: &Greeting, meet: Meet) -> Result<(), HelloRefusal> {
         self.machines[host].drive.limit(&self.machines[host].disk);
         self.want_iteration(host);
         let life = self.life(host);
-        let version = life.version.min(peer.version);
-        if version < life.process.node.replica_version_min() {
-            return Err(HelloRefusal::Version(life.version));
-        }
         meet(&mut life.process, &peer.identity, &peer.address)
-            .inspect_err(|refusal| S::notice(self, host, Notice::Refuses(refusal)))?;
-        self.life(host).process.node.note_version(peer.identity.node, version);
-        Ok(version)
+            .inspect_err(|refusal| S::notice(self, host, Notice::Refuses(refusal)))
     }
 
     /// Answers a hello. Returns its sender if the connection is accepted.
     fn accept(&mut self, host: Host, hello: &Greeting, stream: &Rc<Stream>) -> Option<Member> {
         let (from, id) = (hello.member(), self.machines[host].id);
         count_if(hello.wanted != id, STRAY_HELLOS);
-        // The hellos of the first release name no node.
-        let named =
-            (hello.version.min(self.life(host).version) >= POSTSCRIPT_VERSION).then_some(hello.wanted);
-        let is_wanted = from.node != id && self.life(host).process.node.is_wanted(named);
+        let is_wanted = from.node != id && self.life(host).process.node.is_wanted(hello.wanted);
         let met = is_wanted.then(|| self.meet(host, hello, Process::meet_caller)).transpose();
         stream.send(&encoded(&met.as_ref().map(|_| self.greeting(host, from.node))));
         let is_accepted = matches!(met, Ok(Some(_)));
@@ -226,10 +215,7 @@ impl<S: Scenario> World<S> {
             life.process.node.note_address(from.node, &hello.address, &mut life.process.effects);
             life.peers.has_accepted.notify(usize::MAX);
             if let Some(earlier) = life.peers.accepted.insert(from.node, stream.clone()) {
-                assert!(
-                    named.is_none_or(|named| named == id),
-                    "a hello for {named:?} ends a link to node {id}"
-                ); // R26
+                assert_eq!(hello.wanted, id, "a hello for another node ends a link"); // R26
                 earlier.close();
             }
             if life.process.node.is_linked_to_other_incarnation(from) {
@@ -256,11 +242,8 @@ impl<S: Scenario> World<S> {
         }
     }
 
-    /// Closes the connections with releases that are too old for the log, and those that lead to a former disk.
-    pub(super) fn close_unfit_links(&mut self, host: Host) {
-        for node in self.life(host).process.node.too_old_replicas().iter() {
-            self.shut_out(host, node);
-        }
+    /// Closes the connections that lead to a former disk.
+    pub(super) fn close_misled_links(&mut self, host: Host) {
         for node in self.life(host).process.node.misled_links() {
             self.hang_up(host, node);
         }

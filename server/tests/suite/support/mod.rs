@@ -15,9 +15,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_client::{Client, NodeStatus};
-use quorate_protocol::handshake::{Hello, ReplicaIdentity, Reply, Role};
+use quorate_protocol::handshake::{Hello, ReplicaHello, ReplicaIdentity, Reply, Role};
 use quorate_protocol::request::{Operation, Request};
-use quorate_protocol::{NodeId, frame, limits};
+use quorate_protocol::{NodeId, REPLICA_VERSION, frame, limits};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
@@ -355,8 +355,12 @@ pub(crate) fn hello(cluster: &str, role: Role) -> Vec<u8> {
     bytes
 }
 
-pub(crate) fn replica_hello(cluster: &str, identity: &ReplicaIdentity) -> Vec<u8> {
-    hello(cluster, Role::Replica(identity.clone()))
+/// The hello of a replica that wants to reach the node `to`.
+pub(crate) fn replica_hello(cluster: &str, identity: &ReplicaIdentity, to: u8) -> Vec<u8> {
+    let hello = Hello { cluster, authentication: &[], role: Role::Replica(identity.clone()) };
+    let mut bytes = Vec::new();
+    ReplicaHello::new(REPLICA_VERSION, hello, "", node(to)).encode(&mut bytes);
+    bytes
 }
 
 pub(crate) fn request(id: u64, operation: Operation<'_>) -> Vec<u8> {

@@ -171,24 +171,21 @@ impl Members {
         due
     }
 
-    /// Tells a replica what this node's clock shows. A node that stops does not offer itself to a leader of release 0.1.3.
+    /// Tells a replica what this node's clock shows.
     pub(crate) fn answer_clock(
         &self,
         now: Time,
         to: NodeId,
         question: ClockQuestion,
-        is_stopping: bool,
-        replica: &Replica,
         effects: &mut impl Effects,
     ) {
-        let (Clocks { readings, keeper, .. }, quorums) = (&self.clocks, replica.quorums());
-        let (wall_clock, heard) =
-            (effects.wall_clock(), 1 + readings.fresh(now, replica.voting_nodes()).count());
+        let keeper = &self.clocks.keeper;
+        let wall_clock = effects.wall_clock();
         let answer = ClockAnswer {
             wall_clock,
             time: keeper.time(now, wall_clock),
             is_established: keeper.is_established(),
-            hears_enough: !is_stopping && heard >= quorums.quorum().max(quorums.election_quorum()).into(),
+            unused: false,
         };
         self.tell(to, &Postscript::ClockAnswer(question, answer), effects);
     }
@@ -204,11 +201,9 @@ impl Members {
         self.clocks.readings.take(now, from, question, answer);
     }
 
-    /// Sends a postscript that belongs to no message, if the replica can read it.
+    /// Sends a postscript that belongs to no message.
     pub(crate) fn tell(&self, to: NodeId, postscript: &Postscript, effects: &mut impl Effects) {
-        if let Some(cluster) = self.identity().cluster_id()
-            && !self.links.versions.is_older(to, postscript.version())
-        {
+        if let Some(cluster) = self.identity().cluster_id() {
             effects.send(to, &PeerMessage::Stored(cluster), Some(postscript));
         }
     }

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use quorate_protocol::extension::Timestamp;
-use quorate_protocol::peer::{CLOCKS_VERSION, ClockAnswer, ClockQuestion};
+use quorate_protocol::peer::{ClockAnswer, ClockQuestion};
 use quorate_protocol::{NodeId, NodeSet, limits};
 use smallvec::SmallVec;
 
@@ -144,7 +144,7 @@ impl Readings {
     pub(super) fn ask(&mut self, now: Time, links: &Links) -> (ClockQuestion, NodeSet) {
         self.started.get_or_insert(now);
         let mut due = NodeSet::default();
-        for &node in links.connected.keys().filter(|node| !links.versions.is_older(**node, CLOCKS_VERSION)) {
+        for &node in links.connected.keys() {
             let peer = self.peers.entry(node).or_insert(Peer {
                 awaited_since: now,
                 next_question: now,
@@ -179,10 +179,7 @@ impl Readings {
         nodes.iter().any(|node| match (self.peers.get(&node), links.attempts.get(&node)) {
             (_, Some(LinkState::Down { .. })) => false,
             (Some(peer), _) => peer.reading.is_none() && now < peer.awaited_since + SILENT_AFTER,
-            // A replica that is connected, but was not asked, runs an older release.
-            (None, _) => {
-                !links.connected.contains_key(&node) && now < self.started.unwrap_or(now) + SILENT_AFTER
-            }
+            (None, _) => now < self.started.unwrap_or(now) + SILENT_AFTER,
         })
     }
 

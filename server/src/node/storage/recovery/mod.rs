@@ -25,14 +25,13 @@ mod origin;
 mod replay;
 mod report;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
 use quorate_protocol::extension::Timestamp;
-use quorate_protocol::{ClusterId, Durability, Incarnation, Index, NodeId, Term};
+use quorate_protocol::{ClusterId, Durability, Incarnation, Index, Term};
 
 use super::checkpoints::Checkpoints;
 use super::checksum::Checksum;
@@ -79,8 +78,6 @@ pub struct State {
     pub(super) checksum: Checksum,
     /// The newest two checkpoints, and how many bytes of entries follow them.
     pub(super) checkpoints: Checkpoints,
-    /// The protocol version with which each other member has last connected.
-    pub(in crate::node) versions: BTreeMap<NodeId, u16>,
     /// The clusters that this one has taken over from.
     pub(in crate::node) predecessors: Vec<ClusterId>,
     /// Why the node stays out of service, if it does.
@@ -226,7 +223,6 @@ impl Start<'_> {
         let led_since = vote.led_since();
         let recovered =
             Recovered { hard_state, led, led_since, terms, members, held, applied, tail, has_withdrawn };
-        let versions = directory::load_versions(disk, path);
         let predecessors =
             identity.origin.and_then(|_| directory::load_predecessors(disk, path)).unwrap_or_default();
         let state = State {
@@ -236,7 +232,6 @@ impl Start<'_> {
             recovered,
             checksum,
             checkpoints,
-            versions,
             predecessors,
             mark,
             last_time,

@@ -38,7 +38,7 @@ impl Small {
 
     pub(super) fn greet(&self, state: &mut State, Hello { from, wanted, to }: Hello) {
         let before = (state.nodes[place(from)].identity, state.sent.clone());
-        if self.run(|| crate::node::Node::is_hello_for(to, Some(wanted))) {
+        if self.run(|| crate::node::Node::is_hello_for(to, wanted)) {
             state.used.hellos += 1;
             state.sent.retain(|sent| (sent.from, sent.to) != (from, to));
             let to = state.nodes[place(to)].member();
