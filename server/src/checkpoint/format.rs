@@ -21,7 +21,7 @@ pub(super) use contents::Contents;
 pub const BLOCK_BYTES: usize = 64 << 10;
 
 /// The format version of a shard's checkpoint, whose revisions may be above its index. Each checkpoint has the
-/// lowest version that can hold it, so that older releases can read it for as long as possible.
+/// lowest version that can hold it, because release 0.1.7 refuses any other.
 pub(super) const VERSION: u32 = 6;
 
 /// The format version of any other checkpoint that may have expiries, kinds and the results of increments.

@@ -140,8 +140,7 @@ impl Membership {
         Some((base, admissions, self.committed))
     }
 
-    /// Whether a log entry has set a configuration. Older releases do not know such entries, so nodes that
-    /// run them can no longer take part in the cluster.
+    /// Whether a log entry has set a configuration.
     pub fn is_configured(&self) -> bool {
         let is_configured = |(_, change): &(Index, Change)| matches!(change, Change::Configure(_));
         matches!(self.base, Roster::Configured(_)) || self.changes.iter().any(is_configured)

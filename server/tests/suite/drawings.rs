@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The file that has a format's version, and the file whose comment draws the format's bytes.
-const FORMATS: [(&str, &str); 16] = [
+const FORMATS: [(&str, &str); 15] = [
     ("protocol/src/lib.rs", "protocol/src/frame.rs"),
     ("server/src/checkpoint/format.rs", "server/src/checkpoint/mod.rs"),
     ("server/src/directory/boot.rs", "server/src/directory/boot.rs"),
@@ -17,7 +17,6 @@ const FORMATS: [(&str, &str); 16] = [
     ("server/src/directory/members.rs", "server/src/directory/members.rs"),
     ("server/src/directory/recovered.rs", "server/src/directory/recovered.rs"),
     ("server/src/directory/shard.rs", "server/src/directory/shard.rs"),
-    ("server/src/directory/versions.rs", "server/src/directory/versions.rs"),
     ("server/src/directory/vote.rs", "server/src/directory/vote.rs"),
     ("server/src/log/format.rs", "server/src/log/mod.rs"),
     ("server/src/offline/archive/later.rs", "server/src/offline/archive/later.rs"),

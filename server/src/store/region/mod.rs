@@ -37,8 +37,8 @@
 //! | `=`, hash of a key | the position of that change |
 //! | `conflict\0`, number | one of the latest conflicts |
 //!
-//! Until a step *upgrades* the region, each entry must do exactly what it does in release 0.1.2, which other replicas
-//! may still run.
+//! Until a step *upgrades* the region, each entry must do exactly what it does in release 0.1.2, because old
+//! entries are replayed.
 //!
 //! # Invariants
 //!
