@@ -12,7 +12,7 @@ use quorate_protocol::handshake::{HelloRefusal, ReplicaHello, ReplicaIdentity, R
 use quorate_protocol::peer::{Ack, Append, PeerMessage, Reject, RejectReason, RequestVote, Vote};
 use quorate_protocol::request::{Mutation, Write};
 use quorate_protocol::{
-    ClusterId, Durability, Incarnation, Leadership, NodeId, Quorums, REPLICA_VERSION, frame, limits, parse,
+    ClusterId, Durability, Incarnation, Leadership, NodeId, Quorums, REPLICA_VERSION, frame, limits,
 };
 use rustix::process::Signal;
 
@@ -88,7 +88,7 @@ fn hear(socket: TcpStream, own: ReplicaIdentity, heard: &Sender<Heard>) -> Optio
     loop {
         let body = raw.body()?;
         // If the test has ended, the receiver is gone.
-        match parse(&body).unwrap() {
+        match PeerMessage::parse(&body).unwrap().0 {
             PeerMessage::Stored(cluster) => heard.send(Heard::Stored(cluster)).ok()?,
             PeerMessage::Reject(reject) => heard.send(Heard::Reject(peer.node, reject)).ok()?,
             PeerMessage::Vote(vote) => heard.send(Heard::Vote(peer.node, vote)).ok()?,

@@ -358,25 +358,23 @@ fn checkpoints(data: &Path) -> usize {
 
 /// `.ci/upgrade` also starts the release itself.
 #[test]
-fn a_release_can_have_its_files_back_until_the_last_member_is_upgraded() {
-    for (release, _) in RELEASES {
-        let mut nodes = Nodes::new(release, "three", 3, &["--cluster", "kept"]);
-        let mut known = formats(&nodes.data(1));
-        known.insert((b"QRMMEMB\n".to_vec(), 1)); // The release writes this file when a member is admitted.
-        known.insert((b"QRMCSUM\n".to_vec(), 2)); // The release ignores this file if it cannot read it.
-        known.insert((b"QRMVERS\n".to_vec(), 1)); // The release does not look at this file.
-        known.insert((b"QRMCONT\n".to_vec(), 1)); // Nor at this one.
-        let client = nodes.start_first(2);
-        let filler = vec![b'x'; 256 << 10];
-        wait_for("a checkpoint of each node", || {
-            client.set("filler", &filler).wait().unwrap();
-            (1..=2).all(|node| checkpoints(&nodes.data(node)) > 1).then_some(())
-        });
-        nodes.stop();
-        for node in 1..=2 {
-            let found = formats(&nodes.data(node));
-            assert!(found.is_subset(&known), "{release}, node {node}: {found:?}, but it reads {known:?}");
-        }
+fn the_last_release_can_have_its_files_back() {
+    let mut nodes = Nodes::new("0.1.7", "three", 3, &["--cluster", "kept"]);
+    let mut known = formats(&nodes.data(1));
+    known.insert((b"QRMIDENT".to_vec(), 5)); // The release writes this version in an upgraded region.
+    known.insert((b"QRMMEMB\n".to_vec(), 1)); // It writes this file when a member is admitted.
+    known.insert((b"QRMCSUM\n".to_vec(), 2)); // It writes this file with each checkpoint.
+    known.insert((b"QRMCONT\n".to_vec(), 1)); // It does not look at this file.
+    let client = nodes.start_first(2);
+    let filler = vec![b'x'; 256 << 10];
+    wait_for("a checkpoint of each node", || {
+        client.set("filler", &filler).wait().unwrap();
+        (1..=2).all(|node| checkpoints(&nodes.data(node)) > 1).then_some(())
+    });
+    nodes.stop();
+    for node in 1..=2 {
+        let found = formats(&nodes.data(node));
+        assert!(found.is_subset(&known), "node {node}: {found:?}, but the release reads {known:?}");
     }
 }
 

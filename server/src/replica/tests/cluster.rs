@@ -679,6 +679,18 @@ impl Cluster {
         self.ids().for_each(|id| self.tick(id));
     }
 
+    /// Gives each node the vitals of those that have a link to it, as the node around a replica does.
+    pub(super) fn exchange_vitals(&mut self) {
+        for (from, to) in self.pairs() {
+            let vitals = self.replica(from).vitals_of(self.now, node(from));
+            let is_up = self.link(from, to).is_up;
+            self.iterate(to, |replica, _| {
+                let reports = &mut replica.survey().reports;
+                _ = if is_up { reports.insert(node(from), vitals) } else { reports.remove(&node(from)) };
+            });
+        }
+    }
+
     /// Sends a tick to a node.
     pub(super) fn tick(&mut self, id: u8) {
         self.iterate(id, |replica, now| replica.step(now, Input::Tick));

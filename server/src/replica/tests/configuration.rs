@@ -74,6 +74,14 @@ fn pass(cluster: &mut Cluster, heartbeats: usize) {
     }
 }
 
+/// Like [`pass`], and the nodes tell each other their vitals.
+fn pass_with_vitals(cluster: &mut Cluster, heartbeats: usize) {
+    for _ in 0..heartbeats {
+        cluster.exchange_vitals();
+        pass(cluster, 1);
+    }
+}
+
 /// Breaks the connections between two nodes. Messages on them are lost.
 fn cut(cluster: &mut Cluster, one: u8, other: u8) {
     for (from, to) in [(one, other), (other, one)] {

@@ -18,6 +18,14 @@ fn pass(cluster: &mut Cluster, heartbeats: usize) {
     }
 }
 
+/// Like [`pass`], and the nodes tell each other their vitals.
+fn pass_with_vitals(cluster: &mut Cluster, heartbeats: usize) {
+    for _ in 0..heartbeats {
+        cluster.exchange_vitals();
+        pass(cluster, 1);
+    }
+}
+
 /// A cluster that has elected node 1 and then lost these nodes.
 fn without(m: u8, n: u8, gone: &[u8]) -> Cluster {
     let mut cluster = Cluster::elected(m, n, |_| {});
@@ -348,9 +356,9 @@ fn a_leader_that_cannot_write_hands_over_although_it_does_not_hear_all_who_can()
         let mut cluster = Cluster::elected(3, 2, |_| {});
         cluster.disconnect(1, 3);
         cluster.disconnect(3, 1);
-        pass(&mut cluster, 2);
+        pass_with_vitals(&mut cluster, 2);
         cluster.set_obstacle(1, Some(obstacle));
-        pass(&mut cluster, 100);
+        pass_with_vitals(&mut cluster, 100);
         assert_eq!(cluster.leader(), Some(2), "{obstacle:?}: nodes 2 and 3 are well");
         cluster.propose_to(2, b"value").unwrap();
     }
@@ -398,9 +406,9 @@ fn a_leader_that_cannot_write_hands_over_although_it_hears_too_few_voters_itself
             cluster.disconnect(1, other);
             cluster.disconnect(other, 1);
         }
-        pass(&mut cluster, 2);
+        pass_with_vitals(&mut cluster, 2);
         cluster.set_obstacle(1, Some(obstacle));
-        pass(&mut cluster, 100);
+        pass_with_vitals(&mut cluster, 100);
         let leader = cluster.leader().filter(|leader| *leader != 1);
         cluster.propose_to(leader.expect("another leads"), b"value").unwrap();
     }
@@ -416,10 +424,24 @@ fn a_leader_gives_way_to_one_that_hears_more_replicas_that_take_entries() {
             cluster.disconnect(other, 1);
         }
         cluster.set_obstacle(2, Some(obstacle));
-        pass(&mut cluster, 200);
+        pass_with_vitals(&mut cluster, 200);
         let leader = cluster.leader().unwrap();
         cluster.propose_to(leader, b"value").expect("three replicas take entries");
     }
+}
+
+#[test]
+fn a_leader_that_hears_too_few_gives_way_only_to_one_that_hears_enough() {
+    let mut cluster = Cluster::elected(4, 3, |_| {});
+    for other in [3, 4] {
+        cluster.disconnect(1, other);
+        cluster.disconnect(other, 1);
+    }
+    pass_with_vitals(&mut cluster, 200);
+    assert_eq!((cluster.leader(), cluster.replica(2).term()), (Some(2), 2));
+    [3, 4].into_iter().for_each(|id| cluster.isolate(id));
+    pass_with_vitals(&mut cluster, 200);
+    assert_eq!((cluster.leader(), cluster.replica(2).term()), (Some(2), 2));
 }
 
 #[test]

@@ -129,7 +129,7 @@ fn a_leader_that_is_being_removed_gives_way_to_one_that_reaches_more_members() {
     begin_removal(&mut cluster, 4, 3);
     elect_without_rest(&mut cluster, 4);
     cut(&mut cluster, 1, 2);
-    pass(&mut cluster, 200);
+    pass_with_vitals(&mut cluster, 200);
     // Writes need nodes 1, 3 and 4. Node 2 does not reach node 1, so it has transferred its leadership to a
     // node that does.
     assert_ne!(cluster.leader(), Some(2));

@@ -188,7 +188,7 @@ fn a_leader_gives_way_if_it_hears_a_returned_member_but_too_few_to_commit_its_ad
     let second = admit(&mut cluster).unwrap();
     cluster.set_obstacle(5, Some(Obstacle::DiskStalled));
     cut(&mut cluster, 1, 4);
-    pass(&mut cluster, 100);
+    pass_with_vitals(&mut cluster, 100);
     assert!(!cluster.replica(1).is_leader() && cluster.replica(2).commit() >= second);
 }
 
