@@ -18,8 +18,8 @@
 //! The file `identity` is replaced as a whole: the new one is written as `identity.tmp`, synced and renamed,
 //! and then the directory is synced.
 //!
-//! The version is 5. Versions 2 to 4 have the same payload, and are [raised](raise_version) when a node starts.
-//! Files of version 1 are refused, because they lack the field `origin`.
+//! The version is 5. Versions 2 to 4 have the same payload, and are [raised](raise_version) when a node
+//! starts. Files of version 1 are refused, because they lack the field `origin`.
 
 use std::path::Path;
 use std::{fmt, io};
@@ -152,8 +152,8 @@ pub fn open_or_create(
     Ok(identity)
 }
 
-/// Gives the identity the present version, so that releases before 0.1.3 refuse the directory. They would take
-/// some log entries for damage, and set the whole log aside.
+/// Gives the identity the present version, so that releases before 0.1.3 refuse the directory. They would
+/// take some log entries for damage, and set the whole log aside.
 ///
 /// A crash leaves the old file or the new one. If the disk is full, the old one stays until the next start.
 pub(super) fn raise_version(disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {

@@ -58,8 +58,9 @@
 //! has the stamp of the same file and offset, and of an earlier generation. It is **blank** if it is stale or has
 //! only zeros. After the last batch, all sectors are blank.
 //!
-//! Version 3 is the **packed** layout: a batch fills whole sectors, there are no stamps, and no file is used twice. Backups
-//! and logs with [`Durability::Os`] are packed. Any other log that has packed segments goes on with stamped ones.
+//! Version 3 is the **packed** layout: a batch fills whole sectors, there are no stamps, and no file is used
+//! twice. Backups and logs with [`Durability::Os`] are packed. Any other log that has packed segments goes on
+//! with stamped ones.
 //!
 //! Each batch records the last index that was known to be durable before the batch was written. This index is
 //! the batch's **mark**. When the log is idle for a short time, it writes a batch that has no entries, only a

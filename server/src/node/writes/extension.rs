@@ -1,7 +1,8 @@
 //! Which kind of log entry a write becomes.
 //!
-//! A plain write needs no time, so it need not wait for the comparison of clocks (R40). Once the log has an entry
-//! of an extension, the cluster is *extended*: each write has the leader's time, because any key may have a deadline.
+//! A plain write needs no time, so it need not wait for the comparison of clocks (R40). Once the log has an
+//! entry of an extension, the cluster is *extended*: each write has the leader's time, because any key may
+//! have a deadline.
 
 use quorate_protocol::Index;
 use quorate_protocol::entry::Payload;
@@ -12,7 +13,8 @@ use quorate_protocol::response::Refusal;
 use crate::node::base::Context;
 use crate::node::effects::Effects;
 
-/// The first entry of an extension that this node has appended, or has found in its log when it began to lead.
+/// The first entry of an extension that this node has appended, or has found in its log when it began to
+/// lead.
 #[derive(Debug, Default)]
 pub(super) struct ExtensionInLog {
     first: Option<Index>,

@@ -11,8 +11,9 @@
 //! - What applications do with the client library: `applications`, `steps`, `watchers` and `locks`. The rules for
 //!   its results: `calls`, `counters` and `service`.
 //! - The faults that need the oracle: `harm`, `checkpoints` and `directories` for disks that lose data, `returns` for a
-//!   leader that comes back, `repeats` for copies of requests, `departed` for clients that leave, and `changes` of the
-//!   members. `growth` adds members before the faults, and empty nodes get `outdated` settings.
+//!   leader that comes back, `repeats` for copies of requests, `departed` for clients that leave, and
+//!   `changes` of the members. `growth` adds members before the faults, and empty nodes get `outdated`
+//!   settings.
 //! - `healing`: the end of the faults. `absence`, `few`: what must not cost a healed cluster its leader.
 //! - `load`: other plans, which check the service under a steady load.
 

@@ -7,7 +7,8 @@
 //!   second one (`replica/tests/late_answers.rs`).
 //! - `AdmitsWhileHandingOver`: it only costs less than a second without a leader
 //!   (`replica/tests/successors.rs`).
-//! - `StandsUnasked`: only a leader of release 0.1.7 asks for a count of pre-votes (`replica/tests/successors.rs`).
+//! - `StandsUnasked`: only a leader of release 0.1.7 asks for a count of pre-votes
+//!   (`replica/tests/successors.rs`).
 //! - `FormedPeerIgnored`: a single message must be lost while the cluster forms, and no node may restart
 //!   later (`node/tests/half_formed.rs`).
 //! - `CheckpointBelowNewest`: the next start gives up the older checkpoint, and nothing else is lost
@@ -30,7 +31,7 @@ pub(super) const MUTANTS: &[(Mutant, Option<u64>)] = &[
     (Mutant::SegmentNameNotSynced, None),
     (Mutant::CheckpointNameNotSynced, None),
     (Mutant::LogDroppedEarly, None),
-    (Mutant::VerifiedInCache, Some(120)),
+    (Mutant::VerifiedInCache, Some(196)),
     (Mutant::SessionsNotInCheckpoint, None),
     (Mutant::ReplayFromCheckpoint, None),
     (Mutant::VoteNotSynced, None),

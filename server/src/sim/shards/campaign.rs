@@ -61,20 +61,20 @@ const EVENTS: &[&str] = &[
 ];
 
 const MUTANTS: [(Mutant, Option<u64>); 15] = [
-    (Mutant::ReleaseWithoutHold, Some(8)),
-    (Mutant::WriteCheckedOnlyOnArrival, Some(4)),
+    (Mutant::ReleaseWithoutHold, Some(9)),
+    (Mutant::WriteCheckedOnlyOnArrival, Some(6)),
     (Mutant::ReadCheckedOnlyOnArrival, Some(3)),
     (Mutant::MovedNotRemembered, Some(10)),
-    (Mutant::OwnershipBeforeSession, Some(18)),
+    (Mutant::OwnershipBeforeSession, Some(22)),
     (Mutant::OffsetNotRaised, Some(4)),
     (Mutant::PageLoadedOutOfOrder, Some(13)),
-    (Mutant::OldMoveExpected, Some(409)),
-    (Mutant::TargetAbortsFirst, Some(7)),
+    (Mutant::OldMoveExpected, Some(503)),
+    (Mutant::TargetAbortsFirst, Some(8)),
     (Mutant::MoveBeforeSweep, Some(3)),
     (Mutant::MapGrantsSlots, Some(3)),
-    (Mutant::ExpiryDuringHold, Some(161)),
+    (Mutant::ExpiryDuringHold, Some(206)),
     (Mutant::NoProbe, Some(32)),
-    (Mutant::HiddenKeysShown, Some(4)),
+    (Mutant::HiddenKeysShown, Some(5)),
     (Mutant::WatchResumesAtNow, Some(5)),
 ];
 

@@ -37,7 +37,7 @@ const CAMPAIGN: Campaign = Campaign {
     seconds: 0,
     common_events: &["Writes", STUCK_LINKS],
     events: || Scope::COUNTED.into(),
-    mutants: &[(Mutant::SilentLinkKept, Some(6)), (Mutant::SilentAddressAwaited, Some(73))],
+    mutants: &[(Mutant::SilentLinkKept, Some(6)), (Mutant::SilentAddressAwaited, Some(115))],
 };
 
 /// The links that drop all packets.
