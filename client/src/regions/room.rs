@@ -1,5 +1,6 @@
 //! Refuses new regions that have no memory for the shared keys and their stamps.
 
+use quorate_protocol::reason::Reason;
 use quorate_protocol::region::{Answer, Report, Request, Size, Stage};
 
 use super::replicator::PATIENCE;
