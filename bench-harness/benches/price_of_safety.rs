@@ -19,8 +19,8 @@ use quorate_protocol::extension::Item;
 use quorate_protocol::request::{Mutation, Write};
 use quorate_protocol::{Durability, Index};
 use quorate_server::disk::RealDisk;
-use quorate_server::log::{Log, LogSettings};
-use quorate_server::store::Store;
+use quorate_server::storage::log::{Log, LogSettings};
+use quorate_server::storage::store::Store;
 use tempfile::TempDir;
 
 /// Keys in the store. All of them exist from the start.

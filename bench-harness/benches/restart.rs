@@ -15,12 +15,12 @@ use quorate_protocol::entry::{self, Payload};
 use quorate_protocol::extension;
 use quorate_protocol::request::{Mutation, Write};
 use quorate_protocol::{Incarnation, Index, Leadership, NodeId, Quorums};
-use quorate_server::checkpoint::{self, Block, CheckpointHeader, CheckpointWriter};
-use quorate_server::directory::DirectorySettings;
 use quorate_server::disk::{Disk, RealDisk};
-use quorate_server::log::{Log, LogSettings};
 use quorate_server::node::{self, NodeSettings, Opened};
 use quorate_server::replica::HardState;
+use quorate_server::storage::checkpoint::{self, Block, CheckpointHeader, CheckpointWriter};
+use quorate_server::storage::directory::DirectorySettings;
+use quorate_server::storage::log::{Log, LogSettings};
 use tempfile::TempDir;
 
 const KEYS: u64 = 1_000_000;

@@ -10,7 +10,7 @@
 use std::process::{Command, ExitCode};
 
 use quorate_protocol::request::{Mutation, Write};
-use quorate_server::store::Store;
+use quorate_server::storage::store::Store;
 
 /// Name, number of keys, bytes of each key, bytes of each value, and whether the keys come in order.
 const SETS: [(&str, u64, usize, usize, bool); 7] = [

@@ -24,70 +24,45 @@
 //! | kill and restart nodes in a test | `testing`, behind the default feature of that name |
 //! | see the core alone, without sockets and files | `cargo run -p quorate-server --example three_replicas` |
 //!
-//! # The modules
+//! [`server`] and [`disk`] have the settings and the file system that a test can change. [`replica`] is the core: every
+//! replication decision, as a pure state machine. Numbers such as R8 are the rules in `docs/internals/replication.md`.
 //!
-//! docs/internals/architecture.md explains how the modules work together. Numbers such as R8 are the rules in
-//! `docs/internals/replication.md`. From the inside out:
-//!
-//! - [`replica`]: every replication decision, as a pure state machine.
-//! - [`store`]: the data in memory.
-//! - [`log`], [`checkpoint`], [`directory`]: the data on disk, over the traits of [`disk`].
-//! - [`node`]: joins the replica, the store and the disk, in synchronous steps.
-//! - [`server`]: sockets, threads and one event loop around a node.
-//! - `http`: metrics and health checks.
-//! - `offline`: checks, prints, backs up and restores a data directory.
-//! - [`machine`]: the memory and other properties of the machine, from which default settings follow.
-//! - `certificates`, behind the feature `tls`: makes the certificates of nodes and clients.
-//! - `settings`, `startup`: all settings with their defaults and checks, and the steps that start a node from them.
-//! - [`cli`], [`embedded`], `testing`: a node as a process, inside an application, and inside a test.
-//!
-//! `replica`, `store`, `log`, `checkpoint`, `directory` and `node` are public for benchmarks and tests, so docs.rs does not
-//! show them.
+//! The other modules are hidden, and may change in any release. `docs/internals/architecture.md` explains them.
 
 // `println!` and `eprintln!` are forbidden, because they panic when their output cannot be written.
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 // The storage modules have readers that only the tools call. The default build still finds unused code.
 #![cfg_attr(all(feature = "replica-only", not(feature = "tools")), allow(dead_code, unused_imports))]
 
-#[cfg(feature = "tls")]
-pub mod certificates;
-#[cfg_attr(docsrs, doc(hidden))]
-pub mod checkpoint;
+// The hidden modules are public for the program, the harness, benchmarks and tests.
+#[doc(hidden)]
 pub mod cli;
-mod clock;
-#[cfg_attr(docsrs, doc(hidden))]
-pub mod directory;
-pub mod disk;
-mod disk_work;
 pub mod embedded;
-mod event_loop;
-mod http;
-#[cfg_attr(docsrs, doc(hidden))]
-pub mod log;
-pub mod machine;
-mod mutant;
-mod net;
-#[cfg_attr(docsrs, doc(hidden))]
+#[doc(hidden)]
 pub mod node;
-#[cfg(any(feature = "tools", not(feature = "replica-only")))]
-pub mod offline;
-#[cfg_attr(docsrs, doc(hidden))]
 pub mod replica;
-pub mod server;
-mod settings;
+mod serve;
 #[cfg(test)]
+#[path = "../sim/mod.rs"]
 mod sim;
-mod startup;
-#[cfg_attr(docsrs, doc(hidden))]
-pub mod store;
+#[doc(hidden)]
+pub mod storage;
+#[doc(hidden)]
+pub mod support;
 #[cfg(feature = "testing")]
 pub mod testing;
-mod thread_group;
+#[cfg(any(feature = "tools", not(feature = "replica-only")))]
+#[doc(hidden)]
+pub mod tools;
 
 #[doc(inline)]
-pub use self::directory::{BootId, DirectorySettings};
-#[doc(inline)]
 pub use self::node::NodeSettings;
+#[doc(inline)]
+pub use self::serve::server;
+#[doc(inline)]
+pub use self::storage::directory::{BootId, DirectorySettings};
+#[doc(inline)]
+pub use self::storage::disk;
 #[doc(no_inline)]
 pub use quorate_protocol::{Durability, Leadership, NodeId, NodeSet, Quorums};
 

@@ -9,13 +9,13 @@ use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::request::{Operation, Request, SessionSequence};
 use quorate_protocol::response::{Outcome, Response};
 use quorate_protocol::{Incarnation, Index, Leadership, NodeId, Quorums, Term};
-use quorate_server::checkpoint::{Block, BlockPace, CheckpointHeader};
-use quorate_server::directory::{DirectoryError, Identity};
 use quorate_server::disk::{Disk, RealDisk};
-use quorate_server::log::{Durable, LogCommand, LogEvent, LogSettings};
 use quorate_server::node::{self, ClientId, Effects, Event, Node, TransferCommand};
 use quorate_server::replica::{HardState, Membership, ReadFor, Time};
-use quorate_server::store::Store;
+use quorate_server::storage::checkpoint::{Block, BlockPace, CheckpointHeader};
+use quorate_server::storage::directory::{DirectoryError, Identity};
+use quorate_server::storage::log::{Durable, LogCommand, LogEvent, LogSettings};
+use quorate_server::storage::store::Store;
 use quorate_server::{DirectorySettings, NodeSettings};
 use tempfile::TempDir;
 

@@ -20,9 +20,9 @@ use quorate_protocol::peer::PeerMessage;
 use quorate_protocol::request::Request;
 use quorate_protocol::{Durability, Index, frame, limits, parse};
 use quorate_server::disk::RealDisk;
-use quorate_server::log::{Log, LogSettings};
 use quorate_server::replica::nth_highest;
-use quorate_server::store::Store;
+use quorate_server::storage::log::{Log, LogSettings};
+use quorate_server::storage::store::Store;
 use samples::{ENTRIES, append, entries, payload, set, set_request};
 use tempfile::TempDir;
 

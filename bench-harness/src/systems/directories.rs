@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 use anyhow::Context;
-use quorate_server::machine::{Mount, is_in_memory};
+use quorate_server::support::machine::{Mount, is_in_memory};
 use tempfile::TempDir;
 
 use crate::model::grouping::group_by;

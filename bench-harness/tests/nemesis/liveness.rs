@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime};
 
-use quorate_server::offline::display_time;
+use quorate_server::tools::offline::display_time;
 
 /// A running node has to answer within this time, also on a busy machine.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(20);

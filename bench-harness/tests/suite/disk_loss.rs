@@ -8,7 +8,7 @@ use bench_harness::model::report::{Run, State};
 use quorate_client::Client;
 use quorate_client::load::{KeyPrefix, key, key_number};
 use quorate_server::disk::RealDisk;
-use quorate_server::offline::backup;
+use quorate_server::tools::offline::backup;
 
 use crate::support::{
     answer, harness, listen_address, nodes_of, said, sample_or_all, saved, side_by_side, wait_for,

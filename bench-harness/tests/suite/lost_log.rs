@@ -8,7 +8,7 @@ use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings
 use quorate_client::{Client, Durability, NodeStatus, Role};
 use quorate_protocol::Quorums;
 use quorate_server::disk::RealDisk;
-use quorate_server::offline::check;
+use quorate_server::tools::offline::check;
 use tempfile::TempDir;
 
 /// How long the tests wait for a condition before they fail.

@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime};
 
 use crate::programs::users::quorate_as;
 use crate::programs::{PATIENCE, Program, servers};
-use quorate_server::certificates::{Authority, Validity, save};
 use quorate_server::testing::TestCluster;
+use quorate_server::tools::certificates::{Authority, Validity, save};
 use quorate_tls::{Files, Identity, OwnFiles};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);

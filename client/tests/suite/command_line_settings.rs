@@ -8,9 +8,9 @@ use assert_cmd::Command;
 fn no_setting_of_a_server_is_called_unknown() {
     let sources = [
         include_str!("../../../server/src/cli/mod.rs"),
-        include_str!("../../../server/src/settings/mod.rs"),
-        include_str!("../../../server/src/settings/monitoring.rs"),
-        include_str!("../../../server/src/settings/tls.rs"),
+        include_str!("../../../server/src/serve/settings/mod.rs"),
+        include_str!("../../../server/src/serve/settings/monitoring.rs"),
+        include_str!("../../../server/src/serve/settings/tls.rs"),
     ];
     let settings = sources.iter().flat_map(|source| source.split("env = \"").skip(1));
     let names = settings.map(|setting| setting.split('"').next().unwrap());
@@ -31,7 +31,7 @@ fn a_program_that_was_built_without_the_command_line_says_how_to_build_it() {
     let program = directory.path().join("quorate");
     let mut build = Command::new(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
     build.args(["--edition", "2024", "-o"]).arg(&program);
-    build.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/src/bin/quorate/main.rs")).assert().success();
+    build.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/program/main.rs")).assert().success();
     let failed = Command::new(program).assert().code(2);
     let said = String::from_utf8(failed.get_output().stderr.clone()).unwrap();
     assert!(said.contains("--features cli"), "{said}");

@@ -8,8 +8,8 @@ use crate::programs::{Program, quorate, servers, wait_for};
 use crate::shards::{builder, connect};
 use quorate_client::NodeId;
 use quorate_client::blocking::Wait;
-use quorate_server::certificates::{Authority, Validity, save};
 use quorate_server::testing::TestCluster;
+use quorate_server::tools::certificates::{Authority, Validity, save};
 use quorate_tls::Identity;
 use serde_json::Value as Json;
 

@@ -7,8 +7,8 @@ use crate::programs::users::{add, ended, quorate_as, refused};
 use crate::programs::{PATIENCE, Program, cluster, quorate, servers};
 use quorate_client::blocking::Wait;
 use quorate_client::{Client, Error, NodeId, Refusal};
-use quorate_server::certificates::{self, Authority, Validity};
 use quorate_server::testing::TestCluster;
+use quorate_server::tools::certificates::{self, Authority, Validity};
 use quorate_tls::Identity;
 use serde_json::{Value as Json, json};
 

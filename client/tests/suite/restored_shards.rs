@@ -7,8 +7,8 @@ use quorate_client::blocking::Wait;
 use quorate_client::shard::{Slots, slot_of};
 use quorate_client::{ErrorKind, Incarnation, MoveStage, starting_with};
 use quorate_server::disk::RealDisk;
-use quorate_server::offline;
 use quorate_server::testing::TestCluster;
+use quorate_server::tools::offline;
 use tempfile::TempDir;
 
 use crate::command_line_shards::waits;

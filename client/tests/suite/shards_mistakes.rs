@@ -4,8 +4,8 @@ use quorate_client::blocking::Wait;
 use quorate_client::shard::{Request, Slots, Step};
 use quorate_client::shards::overview::Task;
 use quorate_client::{Incarnation, NodeId, Reason, internal};
-use quorate_server::offline;
 use quorate_server::testing::TestCluster;
+use quorate_server::tools::offline;
 use serde_json::Value as Json;
 use tempfile::TempDir;
 

@@ -6,9 +6,9 @@ use clap::{Args, Subcommand};
 use quorate_protocol::user::ANONYMOUS;
 use quorate_tls::{Identity, Owner, Tls, is_client_name};
 
-use crate::certificates::{self, AUTHORITY_KEY, Authority, CertificatesError, Validity};
-use crate::offline::OfflineError;
-use crate::settings::CLUSTER;
+use crate::serve::settings::CLUSTER;
+use crate::tools::certificates::{self, AUTHORITY_KEY, Authority, CertificatesError, Validity};
+use crate::tools::offline::OfflineError;
 
 #[derive(Args, Debug)]
 pub(super) struct Certificates {

@@ -15,9 +15,9 @@ use quorate_command_line::{arguments, text};
 use toml::de::{DeTable, DeValue};
 
 use super::usual_data;
-use crate::directory::{IDENTITY, is_being_replaced};
-use crate::disk::{Disk, RealDisk};
-use crate::settings::{DATA, Settings, WrongSetting, wrong};
+use crate::serve::settings::{DATA, Settings, WrongSetting, wrong};
+use crate::storage::directory::{IDENTITY, is_being_replaced};
+use crate::storage::disk::{Disk, RealDisk};
 
 /// The largest size of a configuration file in bytes. A file with all settings is far smaller.
 const BYTES_MAX: u64 = 1 << 20;

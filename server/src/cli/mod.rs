@@ -47,8 +47,8 @@ use clap::Parser;
 use quorate_command_line::help::usual;
 use quorate_command_line::{arguments, message};
 
-use crate::disk::{Disk, RealDisk};
-use crate::settings::{Settings, WrongSetting};
+use crate::serve::settings::{Settings, WrongSetting};
+use crate::storage::disk::{Disk, RealDisk};
 use configuration::Configuration;
 
 const PROGRAM: &str = "quorate-server";

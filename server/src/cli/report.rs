@@ -5,9 +5,9 @@ use std::fmt::Display;
 use quorate_command_line::wrap;
 
 use super::offline::Reached;
-use crate::checkpoint::Skipped;
-use crate::offline::archive::{Coverage, Position, Span};
-use crate::offline::{
+use crate::storage::checkpoint::Skipped;
+use crate::tools::offline::archive::{Coverage, Position, Span};
+use crate::tools::offline::{
     Checked, CurrentMember, Doubt, Finding, Manifest, MemberSummary, Restored, Severity, display_bytes,
     display_time, hex,
 };
@@ -324,7 +324,7 @@ mod tests {
     use quorate_protocol::NodeId;
 
     use super::*;
-    use crate::offline::{Checked, IdentitySummary, MembershipSummary};
+    use crate::tools::offline::{Checked, IdentitySummary, MembershipSummary};
 
     #[test]
     fn a_check_shows_the_members_of_today_with_their_roles_and_addresses() {

@@ -6,12 +6,12 @@ use std::process::ExitCode;
 use super::log_output::{Failure, LogOutput, run_with_log};
 use super::signals::stop_request;
 use super::{EXIT_DISK, EXIT_FAILURE, EXIT_WRONG_SETTING, allocator, notify, started};
-use crate::directory::{DirectoryError, Identity};
-use crate::disk::Disk;
 use crate::node::{NodeError, RecoveryError};
-use crate::server::{self, ServerError};
-use crate::settings::Plan;
-use crate::startup::{self, descriptors};
+use crate::serve::server::{self, ServerError};
+use crate::serve::settings::Plan;
+use crate::serve::startup::{self, descriptors};
+use crate::storage::directory::{DirectoryError, Identity};
+use crate::storage::disk::Disk;
 
 /// Runs the replica until it is told to stop or must stop.
 pub(super) fn serve(plan: Plan, remarks: &[String]) -> ExitCode {
@@ -93,7 +93,7 @@ fn exit_code(error: &ServerError) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::Resolver;
+    use crate::serve::server::Resolver;
 
     #[test]
     fn an_address_or_a_name_that_may_exist_later_ends_with_the_code_that_is_restarted() {

@@ -9,8 +9,8 @@ use quorate_protocol::Durability;
 
 use super::EXIT_DISK;
 use super::log_output::Failure;
-use crate::directory::{DirectoryErrorKind, IDENTITY, Identity};
-use crate::disk::RealDisk;
+use crate::storage::directory::{DirectoryErrorKind, IDENTITY, Identity};
+use crate::storage::disk::RealDisk;
 
 /// The file that says that the node has run, and the one that shows its data.
 static FILES: OnceLock<(PathBuf, PathBuf)> = OnceLock::new();

@@ -5,9 +5,9 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::directory::{IDENTITY, is_being_replaced};
-use crate::disk::{Disk, RealDisk};
-use crate::settings::DATA;
+use crate::serve::settings::DATA;
+use crate::storage::directory::{IDENTITY, is_being_replaced};
+use crate::storage::disk::{Disk, RealDisk};
 
 pub(super) fn of_file(settings: &Path) -> PathBuf {
     // If both directories hold data, nodes have always used the inner one.

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use futures_lite::future;
 
 use super::{Error, ErrorKind, Node};
-use crate::disk::{Disk, RealDisk};
-use crate::settings::{MemoryBound, Plan, Settings, WrongSetting, wrong};
-use crate::startup::{self, Background, descriptors};
+use crate::serve::settings::{MemoryBound, Plan, Settings, WrongSetting, wrong};
+use crate::serve::startup::{self, Background, descriptors};
+use crate::storage::disk::{Disk, RealDisk};
 
 /// Sets up a [`Node`]. Each method is named after a flag of `quorate-server`, except [`members`](Self::members) and
 /// [`disk`](Self::disk). Environment variables have no effect.
@@ -165,7 +165,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::machine;
+    use crate::support::machine;
 
     fn three(id: u8) -> Builder {
         Node::builder(id, "data").members(["1=a:7501, 2=b:7501", "3=[::1]:7501"])

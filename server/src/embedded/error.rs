@@ -1,10 +1,10 @@
 //! Why an embedded node has not started, is not ready, or has ended.
 
-use crate::directory::{DirectoryError, DirectoryErrorKind};
 use crate::node::NodeError;
-use crate::server::ServerError;
-use crate::settings::WrongSetting;
-use crate::startup::Failure;
+use crate::serve::server::ServerError;
+use crate::serve::settings::WrongSetting;
+use crate::serve::startup::Failure;
+use crate::storage::directory::{DirectoryError, DirectoryErrorKind};
 
 /// An error of an embedded node. Decide by its [`kind`](Self::kind), and show its message to people. The message names
 /// settings as the flags of `quorate-server`: `--listen` is [`Builder::listen`](super::Builder::listen).

@@ -32,7 +32,7 @@ use std::time::{Duration, Instant};
 use futures_lite::future;
 use smol::Timer;
 
-use crate::startup::Background;
+use crate::serve::startup::Background;
 
 pub use builder::Builder;
 pub use error::{Error, ErrorKind};

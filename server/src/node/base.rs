@@ -17,8 +17,8 @@ use super::operation::Operation;
 use super::requester::Requester;
 use super::settings::NodeSettings;
 use super::storage::Storage;
-use crate::log::{Durable, LogEvent};
 use crate::replica::{ProposeError, Replica, Time};
+use crate::storage::log::{Durable, LogEvent};
 
 /// The parts of a node that need no replica.
 pub(super) struct Base {

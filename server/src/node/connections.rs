@@ -8,8 +8,8 @@ use quorate_protocol::{Index, Member, NodeId, NodeSet};
 use super::base::Base;
 use super::members::Contents;
 use super::{Caller, ClientId, Credentials, Effects, LinkState, Node, Phase};
-use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
+use crate::support::mutant::{Mutant, is_on};
 
 /// Each start and each session adds an entry. With more than this, a cluster is in use, also while it has no keys.
 const UNUSED_ENTRIES_MAX: Index = 100;

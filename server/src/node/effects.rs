@@ -8,11 +8,11 @@ use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::response::Response;
 use quorate_protocol::{Index, NodeId, Term};
 
-use crate::checkpoint::{Block, BlockPace, CheckpointHeader};
-use crate::directory::{DirectoryError, Identity, Mark};
-use crate::log::LogCommand;
 use crate::replica::{HardState, Membership, ReadFor};
-use crate::store::{EndedSnapshot, Store};
+use crate::storage::checkpoint::{Block, BlockPace, CheckpointHeader};
+use crate::storage::directory::{DirectoryError, Identity, Mark};
+use crate::storage::log::LogCommand;
+use crate::storage::store::{EndedSnapshot, Store};
 
 use super::metrics::Calls;
 use super::transfer_worker::TransferCommand;

@@ -9,10 +9,10 @@ use thiserror::Error;
 use super::effects::ClientId;
 use super::operation::Request;
 use super::transfer_worker::TransferEvent;
-use crate::checkpoint::{CheckpointError, CheckpointEvent};
-use crate::directory::DirectoryError;
-use crate::log::{LogError, LogEvent};
 use crate::replica::{LogRead, ReadFor, Time};
+use crate::storage::checkpoint::{CheckpointError, CheckpointEvent};
+use crate::storage::directory::DirectoryError;
+use crate::storage::log::{LogError, LogEvent};
 
 /// An event for a node.
 #[derive(Debug)]

@@ -14,7 +14,7 @@ use quorate_protocol::{Index, Term};
 use super::base::{Base, Context};
 use super::effects::Effects;
 use crate::replica::{Replica, Time};
-use crate::store::ExpiryKey;
+use crate::storage::store::ExpiryKey;
 
 /// The most keys in one entry.
 const ENTRY_KEYS_MAX: usize = 1024;

@@ -55,9 +55,9 @@ use quorate_protocol::response::Status;
 use quorate_protocol::shard::ShardId;
 use quorate_protocol::vitals::{Rank, Timings};
 
-use crate::directory::Mark;
-use crate::log::LogCounters;
 use crate::replica::{Recovered, Replica, Time};
+use crate::storage::directory::Mark;
+use crate::storage::log::LogCounters;
 use base::Base;
 use members::{Members, SplitBrain, Stage};
 use running::Running;
@@ -123,7 +123,7 @@ impl Node {
         node
     }
 
-    /// Says [which shard](crate::server::ServerSettings::shard) this node's cluster is to become.
+    /// Says [which shard](crate::serve::server::ServerSettings::shard) this node's cluster is to become.
     pub fn of_shard(mut self, shard: ShardId) -> Self {
         self.base.shard = shard;
         self.waiting_if(shard != 1)
@@ -279,7 +279,11 @@ impl Node {
     }
 
     /// What the log says about this node's region, and the node's time; none if its cluster is no region.
-    pub(crate) fn region(&self, now: Time, effects: &impl Effects) -> Option<(&crate::store::Region, u64)> {
+    pub(crate) fn region(
+        &self,
+        now: Time,
+        effects: &impl Effects,
+    ) -> Option<(&crate::storage::store::Region, u64)> {
         Some((self.base.storage.store.region()?, self.base.members.clocks.time(now, effects)))
     }
 
@@ -313,7 +317,7 @@ impl Node {
 /// Accessors for tests.
 #[cfg(test)]
 impl Node {
-    pub(crate) fn store(&self) -> &crate::store::Store {
+    pub(crate) fn store(&self) -> &crate::storage::store::Store {
         &self.base.storage.store
     }
 

@@ -25,7 +25,7 @@ pub struct NodeSettings {
     pub election_seed: u64,
     /// The lease of a leader: a replica that has heard the leader votes for no other node during this time
     /// (R22). It must be the same on all replicas. If it is `None` or zero, each linearizable read waits for
-    /// a round of heartbeats. If it is `None`, a replica that [joins](crate::server::ServerSettings::join) a
+    /// a round of heartbeats. If it is `None`, a replica that [joins](crate::serve::server::ServerSettings::join) a
     /// cluster takes the cluster's lease.
     pub lease: Option<Duration>,
     /// The limit in bytes for entries that are not committed, not applied, or not durable on the leader's own

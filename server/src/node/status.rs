@@ -5,8 +5,8 @@ use quorate_protocol::response::{CheckpointTransfer, DiskStatus, FollowerStatus,
 
 use super::base::Base;
 use super::metrics::{Histograms, Lag, LagSerialised};
-use crate::log::LogReader;
 use crate::replica::{Checkpoint, Progress, Replica, Time};
+use crate::storage::log::LogReader;
 
 /// Reports the status of a node whose cluster has not formed.
 pub(super) fn of_forming(base: &Base, histograms: bool, report: impl FnOnce(Status<'_>)) {

@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 use quorate_protocol::peer::PeerMessage;
 use quorate_protocol::{Index, Member, NodeId, NodeSet, Quorums, Term};
 
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 
 use super::voting::Voters;
 use super::{Message, Output, Replica};

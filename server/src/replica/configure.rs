@@ -16,7 +16,7 @@
 use quorate_protocol::entry::Payload;
 use quorate_protocol::{Configuration, Index, Member, NodeSet};
 
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 
 use super::{ConfigureError, Progress, Replica, Role, Time};
 

@@ -10,7 +10,7 @@
 use quorate_protocol::{Index, Quorums, limits};
 use smallvec::SmallVec;
 
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 
 use super::leader::Leader;
 use super::voting::Voters;

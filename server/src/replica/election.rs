@@ -29,7 +29,7 @@ use quorate_protocol::peer::{PeerMessage, RequestVote, TimeoutNow, Vote};
 use quorate_protocol::response::Obstacle;
 use quorate_protocol::{Leadership, NodeId, NodeSet, Quorums, Term};
 
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 
 use super::ballots::{Ballot, Ballots};
 use super::voting::Voters;

@@ -17,7 +17,7 @@ use quorate_protocol::NodeId;
 use quorate_protocol::peer::RequestVote;
 
 use super::{Replica, Time};
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 
 /// The number of stagger steps in an election timeout. With the default timeout a step takes 10 ms, which is enough
 /// for a round of pre-votes within a region.

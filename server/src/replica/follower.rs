@@ -17,7 +17,7 @@ use quorate_protocol::{Index, NodeId, Term};
 use super::election::RequestedPreVote;
 use super::repair::LogEndQuestion;
 use super::{Durable, Output, Replica, Role, Time};
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 
 /// While a long message from the leader arrives, each part of it counts as a heartbeat, but only for this
 /// long. After that, this node may campaign, because another leader may have faster connections. This node

@@ -8,7 +8,7 @@ use quorate_protocol::entry::{self, Entry, Payload};
 use quorate_protocol::peer::{Ack, Append, Reject, RejectReason};
 use quorate_protocol::{Index, Member, NodeId, NodeSet, Term, limits};
 
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 
 use super::election::Candidate;
 use super::hand_over::LeadershipTransfer;

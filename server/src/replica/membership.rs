@@ -18,7 +18,7 @@ use quorate_protocol::{Configuration, Incarnation, Index, Member, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::Roster;
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 
 /// The number of changes of the members that are kept one by one, each with its log index. If there are more,
 /// the oldest committed ones are merged into one list of members, and their indexes are forgotten.

@@ -7,7 +7,7 @@ use quorate_protocol::{Index, Member, NodeId, Term};
 use thiserror::Error;
 
 use super::{Checkpoint, HardState, Membership, Terms, Time};
-use crate::disk_work::{Durable, LogCommand, PieceCommand, PieceEvent, ReadFor};
+use crate::replica::disk_work::{Durable, LogCommand, PieceCommand, PieceEvent, ReadFor};
 
 /// An event that the replica handles.
 #[derive(Clone, Debug)]

@@ -41,6 +41,7 @@
 mod ballots;
 mod configure;
 mod counting;
+pub(crate) mod disk_work;
 mod election;
 mod failover;
 mod follower;
@@ -75,9 +76,9 @@ use quorate_protocol::peer::{PeerMessage, Reject, RejectReason};
 use quorate_protocol::response::{ElectionStatus, Obstacle};
 use quorate_protocol::{Incarnation, Index, Leadership, Member, NodeId, Term};
 
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 
-pub use crate::disk_work::{Durable, LogCommand, PieceCommand, PieceEvent, ReadFor};
+pub use crate::replica::disk_work::{Durable, LogCommand, PieceCommand, PieceEvent, ReadFor};
 pub(crate) use configure::UNCOMMITTED_CHANGES_MAX;
 pub use counting::nth_highest;
 pub use hand_over::HandOverError;

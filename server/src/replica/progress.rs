@@ -8,7 +8,7 @@ use quorate_protocol::{Incarnation, Index};
 use super::reads::ROUNDS_PER_TRIP;
 use super::voting::GroupSet;
 use super::{Standing, Time, Transfer};
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 
 /// What a leader knows of one follower.
 #[derive(Clone, Debug)]

@@ -18,7 +18,7 @@ use std::time::Duration;
 use quorate_protocol::{Index, Term};
 use thiserror::Error;
 
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 
 use super::{Replica, Role, Time};
 

@@ -15,7 +15,7 @@ use quorate_protocol::peer::{CheckpointAck, CheckpointChunk, CheckpointState, Pe
 use quorate_protocol::response::Obstacle;
 use quorate_protocol::{Index, NodeId, Term};
 
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 
 use super::sending::CHECKPOINT_WINDOW_BYTES;
 use super::voting::CommittedChange;

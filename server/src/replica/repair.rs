@@ -25,7 +25,7 @@
 use quorate_protocol::peer::{Inquire, PeerMessage, Position};
 use quorate_protocol::{Index, NodeId, Quorums, Term};
 
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 
 use super::ballots::{Ballot, Ballots};
 use super::{Follower, Output, Replica, Role, Time};

@@ -5,7 +5,7 @@ use quorate_protocol::response::ElectionStatus;
 use quorate_protocol::{Index, Member, NodeId, NodeSet, Term};
 
 use super::{HardState, Membership, Progress, Replica, Role, Standing, Terms, Time};
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 
 impl Replica {
     /// Whether this node leads.

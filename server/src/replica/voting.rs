@@ -21,7 +21,7 @@ use quorate_protocol::peer::RequestVote;
 use quorate_protocol::{Index, Member, NodeId, NodeSet, Quorums, Term};
 use smallvec::SmallVec;
 
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 
 use super::{Membership, Output, Replica, Role, Settings, Standing};
 

@@ -81,10 +81,10 @@ use tempfile::TempDir;
 use thiserror::Error;
 
 use self::node::{TestNode, free_port, load_tls};
-use crate::directory::DirectorySettings;
-use crate::net::port::Port;
 use crate::node::NodeSettings;
-use crate::server::{ServerError, ServerSettings, TlsError, probe};
+use crate::serve::net::port::Port;
+use crate::serve::server::{ServerError, ServerSettings, TlsError, probe};
+use crate::storage::directory::DirectorySettings;
 
 /// The default time limit for each call on a test cluster.
 const DEFAULT_PATIENCE: Duration = Duration::from_secs(10);
@@ -252,7 +252,7 @@ impl TestClusterBuilder {
     }
 
     /// Like [`start`](Self::start), but calls `change` with the complete settings of each node first, for
-    /// example to give one node a [slow disk](crate::disk::DelayedDisk). `identity.node` tells the nodes
+    /// example to give one node a [slow disk](crate::storage::disk::DelayedDisk). `identity.node` tells the nodes
     /// apart. Do not change it, or any address. A node keeps its settings when it restarts. A node that
     /// [joins](TestCluster::join) copies those of the first running node, and shares its `disk`. A `data`
     /// outside the cluster's [directory](TestCluster::directory) is not removed with it.

@@ -10,9 +10,9 @@ use quorate_protocol::NodeId;
 use smol::channel::{self, Receiver, Sender};
 
 use super::{POLL_PAUSE, TestError};
-use crate::net::port::Port;
-use crate::server::{ServerError, ServerSettings, TlsError, TlsSettings};
-use crate::startup::{self, Addresses, Background};
+use crate::serve::net::port::Port;
+use crate::serve::server::{ServerError, ServerSettings, TlsError, TlsSettings};
+use crate::serve::startup::{self, Addresses, Background};
 
 /// The interval at which a node checks whether its certificates were replaced. It is short, so that no test
 /// has to wait long.

@@ -3,7 +3,7 @@
 use quorate_protocol::shard::ShardId;
 
 use super::{TestCluster, TestClusterBuilder, TestError};
-use crate::server::shards::divide;
+use crate::serve::server::shards::divide;
 
 impl TestClusterBuilder {
     /// Starts the nodes as `quorate-server --shard` does. Unless the number is 1, they serve no key until a client

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use crate::alone::alone;
 use crate::support::{PROGRAM, Server, client, command, wait_for};
 use quorate_protocol::{Durability, Leadership, NodeId, Quorums};
-use quorate_server::directory::{self, BootId, DirectoryError, DirectorySettings};
 use quorate_server::disk::RealDisk;
 use quorate_server::node::RecoveryError;
 use quorate_server::server::{self, ServerError, ServerSettings};
+use quorate_server::storage::directory::{self, BootId, DirectoryError, DirectorySettings};
 use rustix::process::Signal;
 
 fn start(directory: &Path) -> Server {

@@ -7,7 +7,7 @@ use std::process::Output;
 use std::time::{Duration, SystemTime};
 
 use crate::support::{PROGRAM, command};
-use quorate_server::certificates::{AUTHORITY_KEY, Authority, Validity};
+use quorate_server::tools::certificates::{AUTHORITY_KEY, Authority, Validity};
 use quorate_tls::{AUTHORITY, CERTIFICATE, Files, Identity, KEY, OwnFiles, Owner, Session, Tls, TlsError};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);

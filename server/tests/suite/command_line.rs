@@ -8,8 +8,8 @@ use std::process::Output;
 
 use crate::support::{Addresses, PATIENCE, PROGRAM, Server, assert_serves, client, command, wait_for};
 use crate::transcript::Shell;
-use quorate_server::directory::Identity;
 use quorate_server::disk::RealDisk;
+use quorate_server::storage::directory::Identity;
 use rustix::process::Signal;
 
 /// Runs the program, which is expected to end by itself.

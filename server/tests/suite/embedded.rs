@@ -13,8 +13,8 @@ use std::{env, process, thread};
 
 use quorate_client::blocking::Wait;
 use quorate_client::{Certificates, Client, ConfigurationChange, Reason};
-use quorate_server::certificates::{Authority, Validity};
 use quorate_server::embedded::{Builder, ErrorKind, Node};
+use quorate_server::tools::certificates::{Authority, Validity};
 use quorate_tls::{AUTHORITY, CERTIFICATE, Identity, KEY};
 use rustix::process::Signal;
 use tempfile::TempDir;

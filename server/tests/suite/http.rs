@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::support::http::{answer, exchange, get};
 use crate::support::{Cluster, PROGRAM, Server, client, command, wait_for};
-use quorate_server::certificates::{self, Authority, Validity};
+use quorate_server::tools::certificates::{self, Authority, Validity};
 use quorate_tls::Identity;
 use rustix::process::Signal;
 

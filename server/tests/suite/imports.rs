@@ -9,7 +9,7 @@ type Imports = BTreeMap<String, BTreeSet<String>>;
 
 #[test]
 fn no_circle_of_imports_spans_the_folders_of_the_server_or_the_client() {
-    for folder in ["server/src", "server/src/node", "client/src", "client/src/bin/quorate/redis"] {
+    for folder in ["server/src/node", "server/src/storage", "client/src", "client/program/redis"] {
         let mut left = imports(folder);
         assert!(left.values().any(|imported| !imported.is_empty()), "{folder} has no imports");
         // A module is in no circle if it imports none of those that are left, or if none of them imports it.
@@ -25,12 +25,27 @@ fn no_circle_of_imports_spans_the_folders_of_the_server_or_the_client() {
 }
 
 #[test]
+fn each_folder_of_the_server_imports_only_those_after_it() {
+    let order = ["cli embedded testing", "serve tools", "node", "storage", "replica", "support"];
+    assert_order("server/src", &order);
+    assert_order("server/src/serve", &["startup", "settings", "server", "http", "event_loop", "net"]);
+}
+
+#[test]
 fn each_folder_of_the_harness_imports_only_those_after_it() {
-    let order = ["cli", "views", "analysis", "run", "systems", "model"];
-    let place = |module: &String| order.iter().position(|folder| folder == module).expect(module);
-    for (module, imported) in imports("bench-harness/src") {
-        let own = place(&module);
-        assert!(imported.iter().all(|other| place(other) > own), "{module} imports {imported:?}");
+    assert_order("bench-harness/src", &["cli", "views", "analysis", "run", "systems", "model"]);
+}
+
+/// The modules of one layer may not import each other.
+fn assert_order(folder: &str, layers: &[&str]) {
+    let layer = |module: &String| {
+        layers.iter().position(|layer| layer.split(' ').any(|name| name == module)).expect(module)
+    };
+    let imports = imports(folder);
+    assert!(imports.values().any(|imported| !imported.is_empty()), "{folder} has no imports");
+    for (module, imported) in imports {
+        let own = layer(&module);
+        assert!(imported.iter().all(|other| layer(other) > own), "{module} imports {imported:?}");
     }
 }
 
@@ -69,8 +84,7 @@ fn sources(folder: &Path) -> Vec<PathBuf> {
 fn module_of(file: &Path) -> Vec<String> {
     let file = file.with_extension("");
     let names: Vec<_> = file.iter().map(|name| name.to_string_lossy().into_owned()).collect();
-    let inside = names.rsplit(|name| name == "src").next().unwrap();
-    let inside = if inside.first().is_some_and(|name| name == "bin") { &inside[2..] } else { inside };
+    let inside = names.rsplit(|name| name == "src" || name == "program").next().unwrap();
     inside.iter().filter(|name| !["mod", "lib", "main"].contains(&name.as_str())).cloned().collect()
 }
 

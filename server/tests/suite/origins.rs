@@ -7,8 +7,8 @@ use quorate_client::blocking::Wait;
 use quorate_client::{Client, Consistency};
 use quorate_protocol::{Durability, Incarnation};
 use quorate_server::disk::RealDisk;
-use quorate_server::offline;
 use quorate_server::testing::TestCluster;
+use quorate_server::tools::offline;
 use tempfile::TempDir;
 
 use crate::command_line::run;

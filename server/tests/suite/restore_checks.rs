@@ -12,10 +12,10 @@ use quorate_protocol::request::{Expected, Mutation, SessionSequence, Token, Writ
 use quorate_protocol::shard::{Location, Map, ShardId, Slots, Step, slot_of};
 use quorate_protocol::user::{Right, User, key_of};
 use quorate_protocol::{ClusterId, Incarnation, Index, Term, extension};
-use quorate_server::directory::{DataDirectory, Identity};
 use quorate_server::disk::RealDisk;
-use quorate_server::log::{Log, LogSettings};
-use quorate_server::store::Store;
+use quorate_server::storage::directory::{DataDirectory, Identity};
+use quorate_server::storage::log::{Log, LogSettings};
+use quorate_server::storage::store::Store;
 use quorate_server::{DirectorySettings, Quorums};
 use smol::block_on;
 use tempfile::{TempDir, tempdir};

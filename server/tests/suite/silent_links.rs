@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use quorate_client::Client;
 use quorate_protocol::Leadership;
-use quorate_server::certificates::{Authority, Validity};
 use quorate_server::server::Resolver;
 use quorate_server::testing::{TestCluster, TestClusterBuilder};
+use quorate_server::tools::certificates::{Authority, Validity};
 use smol::block_on;
 use socket2::{SockFilter, SockRef};
 

@@ -11,10 +11,10 @@ use std::thread::{self, JoinHandle};
 
 use crate::support::{Addresses, PROGRAM, Server, client, command, wait_for};
 use quorate_protocol::{NodeId, Quorums};
-use quorate_server::directory::DirectorySettings;
 use quorate_server::disk::{Disk, RealDisk};
-use quorate_server::machine::Mount;
 use quorate_server::server::{self, Resolver, ServerError, ServerSettings};
+use quorate_server::storage::directory::DirectorySettings;
+use quorate_server::support::machine::Mount;
 use smol::channel::{Sender, bounded};
 use socket2::{Domain, Socket, Type};
 

@@ -15,8 +15,8 @@ use crate::support::{AT_ONCE, Addresses, Cluster, PATIENCE, PROGRAM, Server, com
 use quorate_client::{Client, Error};
 use quorate_protocol::handshake::{HelloRefusal, Reply, Role};
 use quorate_protocol::{NodeId, frame, limits, parse};
-use quorate_server::certificates::{Authority, Validity};
 use quorate_server::testing::TestCluster;
+use quorate_server::tools::certificates::{Authority, Validity};
 use quorate_tls::{AUTHORITY, CERTIFICATE, Files, Identity, KEY, Owner, Tls};
 
 /// The files of all nodes of a cluster and of a client, each in a directory of its own.

@@ -1,7 +1,7 @@
 //! The conditions under which a report was made: the code, the machine, the disk, and the cost of a sync, a
 //! round trip and a short sleep.
 
-use quorate_server::machine::is_in_memory;
+use quorate_server::support::machine::is_in_memory;
 use serde::{Deserialize, Serialize};
 
 use crate::model::units::{listed, show_us};

@@ -14,7 +14,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use anyhow::Context;
-use quorate_server::machine::Mount;
+use quorate_server::support::machine::Mount;
 
 use super::directories::DataDirs;
 use crate::model::failure::Failure;

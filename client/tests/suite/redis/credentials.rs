@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use quorate_server::certificates::{Authority, Validity, save};
 use quorate_server::testing::TestCluster;
+use quorate_server::tools::certificates::{Authority, Validity, save};
 use quorate_tls::{CERTIFICATE, Identity, KEY};
 
 use super::{Proxy, kinds};

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use quorate_client::Client;
-use quorate_server::certificates::{Authority, Validity, save};
 use quorate_server::testing::TestCluster;
+use quorate_server::tools::certificates::{Authority, Validity, save};
 use quorate_tls::Identity;
 use socket2::{Domain, Socket, Type};
 

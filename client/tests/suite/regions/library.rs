@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use quorate_client::blocking::{Wait, iter};
 use quorate_client::{Client, Incarnation, Ttl, limits};
 use quorate_server::disk::RealDisk;
-use quorate_server::offline;
+use quorate_server::tools::offline;
 use smol::block_on;
 
 use super::{add, arrives, clusters, is_refused, node, regions, replicate, set, states, tombstones_go};

@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-use quorate_server::certificates::{Authority, Validity, save};
 use quorate_server::testing::TestCluster;
+use quorate_server::tools::certificates::{Authority, Validity, save};
 use quorate_tls::{AUTHORITY, Identity};
 use tempfile::TempDir;
 

@@ -29,11 +29,11 @@ use quorate_protocol::{Index, NodeId, Quorums, limits};
 
 use super::log_output::{Failure, LogOutput, run_with_log};
 use super::{Command, EXIT_FAILURE, EXIT_WRONG_SETTING};
-use crate::directory::DirectoryErrorKind::NotForUs;
-use crate::directory::{self, DirectoryLock, IDENTITY, Identity};
-use crate::disk::RealDisk;
-use crate::net::port::Port;
-use crate::settings::{MemoryBound, Number};
+use crate::serve::net::port::Port;
+use crate::serve::settings::{MemoryBound, Number};
+use crate::storage::directory::DirectoryErrorKind::NotForUs;
+use crate::storage::directory::{self, DirectoryLock, IDENTITY, Identity};
+use crate::storage::disk::RealDisk;
 use process::{Group, Node};
 use supervisor::Cluster;
 

@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::cli::log_output::Failure;
 use crate::cli::{EXIT_FAILURE, PROGRAM, notify};
-use crate::net::port::Port;
+use crate::serve::net::port::Port;
 
 /// This much of the end of a log is searched for the last words of its process.
 const LAST_WORDS_BYTES_MAX: u64 = 4 << 10;

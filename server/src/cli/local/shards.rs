@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::Standing;
 
-use crate::server::probe::ProbeError;
-use crate::server::shards::{divide, relocate};
+use crate::serve::server::probe::ProbeError;
+use crate::serve::server::shards::{divide, relocate};
 
 /// Returns the text that says what to type next. `leaders` has the leader of each shard.
 ///

@@ -19,7 +19,7 @@ use super::shards::arrange;
 use crate::cli::EXIT_FAILURE;
 use crate::cli::log_output::{Failure, LogOutput};
 use crate::cli::signals::stop_request;
-use crate::server::probe::{self, LOCAL_PATIENCE, Probe};
+use crate::serve::server::probe::{self, LOCAL_PATIENCE, Probe};
 
 /// The pause between two looks at the nodes.
 const NODE_CHECK_PAUSE: Duration = Duration::from_millis(100);

@@ -15,10 +15,10 @@ use super::input::{STANDARD, data_directory};
 use super::{report, warn_of};
 use crate::cli::report::{describe_manifest, describe_skipped};
 use crate::cli::{EXIT_FAILURE, PROGRAM, fail, schedule};
-use crate::directory::failed;
-use crate::disk::Disk;
-use crate::offline::archive::has_later_entries;
-use crate::offline::{self, Backup, Doubt, Manifest, OfflineError, Original};
+use crate::storage::directory::failed;
+use crate::storage::disk::Disk;
+use crate::tools::offline::archive::has_later_entries;
+use crate::tools::offline::{self, Backup, Doubt, Manifest, OfflineError, Original};
 
 const BUFFER_BYTES: usize = 1 << 20;
 

@@ -12,9 +12,9 @@ use super::input::{Input, usual_scratch};
 use super::{print_and, report};
 use crate::cli::EXIT_FAILURE;
 use crate::cli::report::describe_check;
-use crate::disk::Disk;
-use crate::offline::archive::{Later, has_later_entries};
-use crate::offline::{self, Checked, Finding, Manifest, OfflineError, Severity, display_time};
+use crate::storage::disk::Disk;
+use crate::tools::offline::archive::{Later, has_later_entries};
+use crate::tools::offline::{self, Checked, Finding, Manifest, OfflineError, Severity, display_time};
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct Check {

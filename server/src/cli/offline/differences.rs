@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use quorate_protocol::{Durability, Leadership, NodeId};
 
-use crate::directory::{Identity, load_members};
-use crate::offline::MembershipSummary;
-use crate::settings::Plan;
+use crate::serve::settings::Plan;
+use crate::storage::directory::{Identity, load_members};
+use crate::tools::offline::MembershipSummary;
 
 const BACKUP: &str = "the backup";
 const DIRECTORY: &str = "the data directory";
@@ -119,7 +119,7 @@ pub(super) fn lost_learners(backup: &MembershipSummary) -> impl Iterator<Item = 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::offline::CurrentMember;
+    use crate::tools::offline::CurrentMember;
 
     /// Three voters at n = 3, and the learner 4.
     fn backup(has_addresses: bool) -> MembershipSummary {

@@ -14,10 +14,10 @@ use quorate_protocol::Index;
 use super::quoted;
 use crate::cli::PROGRAM;
 use crate::cli::configuration::Configuration;
-use crate::directory::{IDENTITY, Replacement, failed};
-use crate::disk::{Disk, DiskFile};
-use crate::offline::archive::{Before, choose_backup};
-use crate::offline::{OfflineError, TarFile, existing_backup, scheduled_backups};
+use crate::storage::directory::{IDENTITY, Replacement, failed};
+use crate::storage::disk::{Disk, DiskFile};
+use crate::tools::offline::archive::{Before, choose_backup};
+use crate::tools::offline::{OfflineError, TarFile, existing_backup, scheduled_backups};
 
 /// Stands for standard input or output.
 pub(super) const STANDARD: &str = "-";

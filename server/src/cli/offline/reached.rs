@@ -5,8 +5,8 @@ use quorate_protocol::{Index, NodeId};
 
 use super::input::Input;
 use crate::cli::PROGRAM;
-use crate::offline::archive::{Before, Later, StateTime};
-use crate::offline::{Manifest, OfflineError, display_time, last_before};
+use crate::tools::offline::archive::{Before, Later, StateTime};
+use crate::tools::offline::{Manifest, OfflineError, display_time, last_before};
 
 /// The state after an entry of a backup.
 pub(in crate::cli) struct Reached {

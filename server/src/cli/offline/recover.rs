@@ -11,9 +11,9 @@ use super::input::{data_directory, replace};
 use super::restore::{advise_on_room, commit, describe_contents};
 use super::{print_and, quoted, report};
 use crate::cli::report::describe_doubt;
-use crate::directory::{self, DATA_NAMES};
-use crate::disk::Disk;
-use crate::offline::{Doubt, Lacking, OfflineError, Restored, Survivor, display_time};
+use crate::storage::directory::{self, DATA_NAMES};
+use crate::storage::disk::Disk;
+use crate::tools::offline::{Doubt, Lacking, OfflineError, Restored, Survivor, display_time};
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct Recover {

@@ -16,11 +16,11 @@ use super::report;
 use crate::cli::configuration::Configuration;
 use crate::cli::report::{describe_check, describe_restored};
 use crate::cli::{EXIT_FAILURE, PROGRAM, odd_name, refuse};
-use crate::directory::{self, Identity, Replacement};
-use crate::disk::Disk;
-use crate::offline::archive::Before;
-use crate::offline::{self, Changes, Checked, Contents, NewCluster, OfflineError};
-use crate::settings::{Plan, Settings, WrongSetting};
+use crate::serve::settings::{Plan, Settings, WrongSetting};
+use crate::storage::directory::{self, Identity, Replacement};
+use crate::storage::disk::Disk;
+use crate::tools::offline::archive::Before;
+use crate::tools::offline::{self, Changes, Checked, Contents, NewCluster, OfflineError};
 use objections::{Intent, Objections, UserChoice, Weight};
 
 #[derive(Args, Debug)]

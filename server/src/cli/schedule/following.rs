@@ -7,9 +7,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tracing::{error, info, warn};
 
 use super::steps::{ArchiveState, BackupCause};
-use crate::disk::Cut;
-use crate::offline::archive::{Archiver, Clock, Pass, PassError};
-use crate::offline::{Backup, Backups, OfflineError, Room};
+use crate::storage::disk::Cut;
+use crate::tools::offline::archive::{Archiver, Clock, Pass, PassError};
+use crate::tools::offline::{Backup, Backups, OfflineError, Room};
 
 /// After an extra backup, the next one waits this many times as long as that has taken. If the node writes faster than
 /// its entries can be copied, full backups would otherwise slow it down without a pause.

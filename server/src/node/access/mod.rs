@@ -41,7 +41,7 @@ use super::members::Members;
 use super::operation::Operation;
 use super::storage::Storage;
 use crate::replica::{Replica, Time};
-use crate::store::Store;
+use crate::storage::store::Store;
 use audit::{AuditLog, Cause};
 use permissions::MissingPermission;
 use session_owners::SessionOwners;

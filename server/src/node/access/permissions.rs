@@ -9,7 +9,7 @@ use quorate_protocol::user::{self, Right, User};
 use quorate_protocol::{reason, region, shard};
 
 use crate::node::operation::{Operation, Query};
-use crate::store::mutation::{read_key, written_key};
+use crate::storage::store::mutation::{read_key, written_key};
 
 /// A refusal shows at most this many bytes of a key's prefix. A permission for this shorter prefix covers the key,
 /// too.

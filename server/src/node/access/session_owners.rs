@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use quorate_protocol::{Index, SessionId};
 
-use crate::store::Store;
+use crate::storage::store::Store;
 
 /// The list of owners grows by at least this number between two searches for ended sessions. So a search
 /// costs little for each new session.
@@ -58,7 +58,7 @@ impl SessionOwners {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::Session;
+    use crate::storage::store::Session;
 
     fn store(sessions: impl IntoIterator<Item = SessionId>) -> Store {
         let mut store = Store::default();

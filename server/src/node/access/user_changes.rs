@@ -32,8 +32,8 @@ use super::{Access, Client};
 use crate::node::effects::ClientId;
 use crate::node::members::Members;
 use crate::replica::Replica;
-use crate::store::Store;
-use crate::store::mutation::{user_after, written_key};
+use crate::storage::store::Store;
+use crate::storage::store::mutation::{user_after, written_key};
 
 /// The users after all entries of the log. This exists only while some entries that change users are not
 /// applied.

@@ -9,7 +9,7 @@ mod hand_over;
 use quorate_protocol::response::Refusal;
 
 use super::base::Context;
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 use admission::Admissions;
 use configuring::Changes;
 use hand_over::LeadershipTransfers;

@@ -15,10 +15,10 @@ use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::{Incarnation, Index, Member, NodeId, NodeSet};
 
 use super::Members;
-use crate::directory::Mark;
 use crate::node::effects::Effects;
 use crate::node::storage::Checksum;
 use crate::replica::{Replica, Time};
+use crate::storage::directory::Mark;
 
 /// A replica sends its checksum at this interval.
 const COMPARE_EVERY: Duration = Duration::from_millis(500);

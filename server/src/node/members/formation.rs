@@ -28,8 +28,8 @@ use std::collections::BTreeMap;
 use quorate_protocol::handshake::{HelloRefusal, NodeAddress, Origin, ReplicaIdentity};
 use quorate_protocol::{ClusterId, Incarnation, Index, Leadership, Member, NodeId, NodeSet};
 
-use crate::directory::Identity;
-use crate::mutant::{Mutant, is_on};
+use crate::storage::directory::Identity;
+use crate::support::mutant::{Mutant, is_on};
 
 /// No restore proposes a higher index, and a cluster that began there could run out of indexes.
 const PROPOSAL_MAX: Index = 1 << 62;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use quorate_protocol::health::{Problem, ProblemKind};
 use quorate_protocol::{Incarnation, Member, NodeId, NodeSet};
 
-use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
+use crate::support::mutant::{Mutant, is_on};
 
 /// When a member stops or starts, its two connections do not end or begin at the same moment. If its machine
 /// is lost, they may end 20 s apart. So a link that has worked may work only one way for this long.

@@ -22,8 +22,8 @@ use quorate_protocol::response::Refusal;
 use quorate_protocol::{Index, NodeId, NodeSet};
 
 use super::settings::NodeSettings;
-use crate::directory::Identity;
 use crate::replica::Replica;
+use crate::storage::directory::Identity;
 pub(super) use clocks::ASK_EVERY;
 use clocks::Clocks;
 use divergence::Comparisons;

@@ -18,9 +18,9 @@ use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity};
 use quorate_protocol::health::{Problem, ProblemKind};
 use quorate_protocol::{ClusterId, NodeId, reason};
 
-use crate::directory::{Identity, Mark, SECOND_CLUSTER};
 use crate::node::effects::Effects;
 use crate::replica::{Replica, Time};
+use crate::storage::directory::{Identity, Mark, SECOND_CLUSTER};
 
 /// A node that is refused reconnects each second. After this long without an attempt, it counts as stopped.
 const GONE_AFTER: Time = Time::from_secs(10);

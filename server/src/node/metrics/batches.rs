@@ -3,7 +3,7 @@
 use hdrhistogram::Histogram;
 
 use super::histograms::{self, Serialiser, micros};
-use crate::log::Durable;
+use crate::storage::log::Durable;
 
 /// Histograms of the batches written since the node started, with one value per batch.
 #[derive(Debug)]

@@ -25,7 +25,7 @@ use crate::node::effects::{ClientId, Effects};
 use crate::node::requester::Requester;
 use crate::node::writes::HeldWrite;
 use crate::replica::Time;
-use crate::store::Store;
+use crate::storage::store::Store;
 
 /// A hold ends this long after the mover has last asked for a page.
 const HOLD_MAX: Time = Time::from_millis(500);

@@ -16,9 +16,9 @@ use super::health::ShardWait;
 use super::operation::Operation;
 use super::requester::Requester;
 use super::writes::{Writes, is_across_slots};
-use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
-use crate::store::{Shard, Store};
+use crate::storage::store::{Shard, Store};
+use crate::support::mutant::{Mutant, is_on};
 use hold::Hold;
 use progress::Progress;
 

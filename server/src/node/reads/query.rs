@@ -8,13 +8,13 @@ use quorate_protocol::{limits, reason, region};
 use smallvec::SmallVec;
 
 use super::range;
-use crate::mutant::{Mutant, is_on};
 use crate::node::base::Context;
 use crate::node::effects::Effects;
 use crate::node::operation::{Paging, Query};
 use crate::node::requester::Requester;
 use crate::node::writes::{check_copied, serving_region};
-use crate::store::Store;
+use crate::storage::store::Store;
+use crate::support::mutant::{Mutant, is_on};
 
 /// Each key of an answer counts as this many bytes, besides its own and those of its value. They stand for the
 /// time that is needed to find the key.

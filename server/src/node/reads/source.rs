@@ -7,12 +7,12 @@ use quorate_protocol::shard;
 
 use super::freshness::Freshness;
 use super::query;
-use crate::mutant::{Mutant, is_on};
 use crate::node::base::Context;
 use crate::node::effects::Effects;
 use crate::node::operation::Query;
 use crate::node::{expiry, storage};
 use crate::replica::{ReadError, ReadState, ReadTicket};
+use crate::support::mutant::{Mutant, is_on};
 
 /// The condition that must be met before a read can be answered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

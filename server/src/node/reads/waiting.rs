@@ -19,13 +19,13 @@ use quorate_protocol::response::Refusal;
 use super::freshness::Freshness;
 use super::query::{self, OwnedQuery};
 use super::source::{Condition, Source};
-use crate::mutant::{Mutant, is_on};
 use crate::node::base::Context;
 use crate::node::effects::{ClientId, Effects};
 use crate::node::operation::{Operation, Query};
 use crate::node::requester::Requester;
 use crate::replica::{ReadState, Time};
-use crate::store::AHEAD;
+use crate::storage::store::AHEAD;
+use crate::support::mutant::{Mutant, is_on};
 
 /// Limit of memory for waiting reads. Further reads that would have to wait are refused as overloaded.
 const WAITING_BYTES_MAX: usize = 256 << 20;

@@ -7,7 +7,7 @@ use quorate_protocol::extension::Timestamp;
 use quorate_protocol::health::{Problem, ProblemKind};
 use quorate_protocol::region::{self, LAG_MS_MAX, Occupant, SKEW_MS_MAX, Stage, State};
 
-use crate::store::{Region, Store};
+use crate::storage::store::{Region, Store};
 
 /// The problems of a store's region, the most important first. `bytes_max` is the memory limit.
 pub(crate) fn problems(store: &Store, bytes_max: u64, now: Timestamp) -> Vec<Problem> {

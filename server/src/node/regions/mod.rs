@@ -35,7 +35,7 @@ use super::operation::Operation;
 use super::requester::Requester;
 use super::writes::{Writes, serving_region};
 use crate::replica::{Replica, Time};
-use crate::store::{Growth, Region, Store};
+use crate::storage::store::{Growth, Region, Store};
 
 /// How long a replicator waits for a change before it gets an empty page.
 const READ_WAIT: Time = Time::from_secs(1);

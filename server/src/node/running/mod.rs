@@ -20,8 +20,8 @@ use super::redirects::Redirects;
 use super::regions::Regions;
 use super::vitals::Monitor;
 use super::writes::{Verdict, Writes};
-use crate::log::Durable;
 use crate::replica::{self, Input, Membership, Output, Recovered, Replica, Time};
+use crate::storage::log::Durable;
 
 pub(crate) use waiting::Backlog;
 

@@ -15,8 +15,6 @@ use std::fmt::Display;
 use quorate_protocol::{Index, entry};
 
 use super::Running;
-use crate::log::LogCommand;
-use crate::mutant::{Mutant, is_on};
 use crate::node::base::{Base, Context};
 use crate::node::effects::Effects;
 use crate::node::events::NodeError;
@@ -24,7 +22,9 @@ use crate::node::health::ShardWait;
 use crate::node::regions::Regions;
 use crate::node::transfer_worker::TransferCommand;
 use crate::replica::{APPLIED_BYTES_MAX, Input, Output, PieceCommand, Time};
-use crate::store::{AHEAD, Applied};
+use crate::storage::log::LogCommand;
+use crate::storage::store::{AHEAD, Applied};
+use crate::support::mutant::{Mutant, is_on};
 
 /// The extra work of applying this iteration's entries, beyond what their size accounts for.
 #[derive(Default)]

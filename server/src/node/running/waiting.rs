@@ -22,7 +22,7 @@ use super::Running;
 use crate::node::base::{Base, Context};
 use crate::node::effects::{ClientId, Effects};
 use crate::replica::Time;
-use crate::store::Applied;
+use crate::storage::store::Applied;
 
 /// The writes for whose answers the clients of a leader wait.
 #[derive(Clone, Copy, Debug)]

@@ -7,13 +7,13 @@ use quorate_protocol::entry::Entry;
 
 use super::retries::Retries;
 use super::{Pressure, Storage};
-use crate::checkpoint::{self, BlockPace, CheckpointEvent, CheckpointHeader};
-use crate::directory::Identity;
-use crate::log::LogCommand;
-use crate::mutant::{Mutant, is_on};
 use crate::node::effects::Effects;
 use crate::node::events::NodeError;
 use crate::replica::{Membership, Replica, Time};
+use crate::storage::checkpoint::{self, BlockPace, CheckpointEvent, CheckpointHeader};
+use crate::storage::directory::Identity;
+use crate::storage::log::LogCommand;
+use crate::support::mutant::{Mutant, is_on};
 
 pub(crate) use interval::CheckpointInterval;
 

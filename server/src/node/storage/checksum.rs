@@ -15,8 +15,8 @@ use quorate_protocol::entry::Entry;
 use quorate_protocol::extension::WriteResult;
 use quorate_protocol::region::Outcome;
 
-use crate::directory::MARKS_MAX;
-use crate::store::{Applied, Done, Store};
+use crate::storage::directory::MARKS_MAX;
+use crate::storage::store::{Applied, Done, Store};
 
 /// The checksum is remembered at this number of the latest indexes.
 const RECENT_MAX: usize = 1 << 14;

@@ -10,8 +10,8 @@
 use quorate_protocol::Index;
 use quorate_protocol::response::Obstacle;
 
-use crate::log::{Durable, LogCommand, LogEvent};
 use crate::replica::Time;
+use crate::storage::log::{Durable, LogCommand, LogEvent};
 
 /// How long the disk may stay full before the node removes older checkpoints. By then, the log has tried
 /// several times to write, and its old segments were removed.
@@ -144,7 +144,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::log::LogError;
+    use crate::storage::log::LogError;
 
     const TICK_MAX: Time = Time::from_millis(50);
 

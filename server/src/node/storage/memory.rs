@@ -46,7 +46,7 @@ use quorate_protocol::response::{Obstacle, Refusal};
 use quorate_protocol::{Index, parse};
 
 use crate::replica::{Replica, Time};
-use crate::store::{Growth, Store, mutation};
+use crate::storage::store::{Growth, Store, mutation};
 
 /// A leader that has refused a write counts as full until the write would fit. But a write may be too large
 /// ever to fit. So the refusal is forgotten when the leader accepts other keys this long after it.

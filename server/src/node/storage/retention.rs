@@ -16,10 +16,10 @@ use quorate_protocol::Index;
 use quorate_protocol::response::Obstacle;
 
 use super::Storage;
-use crate::log::LogCommand;
 use crate::node::effects::Effects;
 use crate::node::settings::NodeSettings;
 use crate::replica::{Progress, Replica, Time};
+use crate::storage::log::LogCommand;
 
 /// The log is preferred to a checkpoint until it is this many times as large, as a follower that loads a checkpoint
 /// ends its watches, and loses its own history.

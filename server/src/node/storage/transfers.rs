@@ -17,14 +17,14 @@ use quorate_protocol::{Index, NodeId, NodeSet};
 
 use super::checkpoints::members_at;
 use super::{Checksum, Storage};
-use crate::checkpoint::{CheckpointHeader, Owner};
-use crate::directory::Identity;
-use crate::log::LogCommand;
-use crate::mutant::{Mutant, is_on};
 use crate::node::effects::Effects;
 use crate::node::events::NodeError;
 use crate::node::transfer_worker::{Installed, TransferCommand, TransferEvent};
 use crate::replica::{Checkpoint, Input, LogRead, Progress, ReadFor, Replica, Terms};
+use crate::storage::checkpoint::{CheckpointHeader, Owner};
+use crate::storage::directory::Identity;
+use crate::storage::log::LogCommand;
+use crate::support::mutant::{Mutant, is_on};
 
 impl Storage {
     /// Reads entries from the log's files for a follower. Returns the result at once if they are dropped.

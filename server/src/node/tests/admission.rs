@@ -5,10 +5,10 @@ use std::io;
 use quorate_protocol::entry::MembershipChange;
 use quorate_protocol::response::Obstacle;
 
-use crate::disk::simulated::Room;
+use crate::storage::disk::simulated::Room;
 
 use super::*;
-use crate::mutant::{Mutant, shows};
+use crate::support::mutant::{Mutant, shows};
 
 /// A cluster in which node 2 has a new disk and has caught up, while the leader's disk is full.
 fn replaced(admits_replaced: bool) -> World {
@@ -60,9 +60,9 @@ fn from_its_start_on_a_node_needs_no_room_to_note_who_is_a_member() {
         let member = Member { node: node_id(2), incarnation: Incarnation(incarnation) };
         members.set(incarnation, Some(MembershipChange::Admit(member)));
         members.commit(incarnation);
-        crate::directory::store_members(&disk, directory, &members).unwrap();
+        crate::storage::directory::store_members(&disk, directory, &members).unwrap();
     }
-    let noted = crate::directory::load_members(&disk, directory).unwrap();
+    let noted = crate::storage::directory::load_members(&disk, directory).unwrap();
     assert_eq!(noted, Some(members));
 }
 

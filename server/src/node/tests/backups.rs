@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use super::files::{checkpoints, segments, with_two_checkpoints};
 use super::*;
-use crate::directory::Identity;
-use crate::disk::{Call, Cut, Hook};
-use crate::offline::{self, Backups, Original};
+use crate::storage::directory::Identity;
+use crate::storage::disk::{Call, Cut, Hook};
+use crate::tools::offline::{self, Backups, Original};
 
 /// A disk whose device damages each file that has `name` in its path, when the file is synced.
 #[derive(Clone, Debug)]

@@ -368,7 +368,7 @@ fn the_log_and_a_checkpoint_from_before_a_delete_of_all_keys_outlast_it() {
     let first_delete = keys.iter().map(|key| write(&mut world, delete(key))).min().unwrap();
     world.advance(HEARTBEAT);
     world.settle();
-    let oldest = crate::checkpoint::list(&world.disk(1), Path::new(CHECKPOINTS)).unwrap()[0];
+    let oldest = crate::storage::checkpoint::list(&world.disk(1), Path::new(CHECKPOINTS)).unwrap()[0];
     assert!(oldest < first_delete && log_first(&mut world) <= oldest + 1, "{oldest}, {first_delete}");
 }
 

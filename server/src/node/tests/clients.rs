@@ -6,7 +6,7 @@ use hdrhistogram::Histogram;
 use hdrhistogram::serialization::Deserializer;
 
 use super::*;
-use crate::mutant::{Mutant, shows};
+use crate::support::mutant::{Mutant, shows};
 
 fn page(answer: &Answer) -> (Vec<String>, bool) {
     let Outcome::Page { items, more, .. } = answer.outcome() else { panic!("{:?}", answer.outcome()) };

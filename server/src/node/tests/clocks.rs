@@ -6,7 +6,7 @@ use quorate_protocol::health::ProblemKind;
 use super::failover::{cluster, leader_of, lose, run_briefly};
 use super::steps::{put, steps, written};
 use super::*;
-use crate::mutant::{Mutant, shows};
+use crate::support::mutant::{Mutant, shows};
 
 const HOUR_MS: u64 = 3_600_000;
 const NONE: [u8; 0] = [];

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use quorate_protocol::entry::Payload;
 use quorate_protocol::peer::Append;
 
-use crate::checkpoint::{BLOCK_BYTES, CheckpointWriter};
+use crate::storage::checkpoint::{BLOCK_BYTES, CheckpointWriter};
 
 use super::*;
-use crate::log::Durable;
+use crate::storage::log::Durable;
 
 /// Lets a node handle one event in an iteration of the event loop. Returns the node's actions, before any of them
 /// takes effect.

@@ -5,7 +5,7 @@ use quorate_protocol::extension::{Action, Expiry, Keys, Timestamp, ValueKind};
 use super::steps::{put, step, steps};
 use super::transfers::catch_up;
 use super::*;
-use crate::mutant::{Mutant, finds};
+use crate::support::mutant::{Mutant, finds};
 
 const HOUR: Timestamp = 3_600_000;
 

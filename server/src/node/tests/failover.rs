@@ -1,8 +1,8 @@
 //! Tests of when a follower takes its leader for gone, and of what it tells clients until another one leads.
 
 use super::*;
-use crate::mutant::{Mutant, shows};
 use crate::node::redirects::HOLD_MAX;
+use crate::support::mutant::{Mutant, shows};
 
 const TICK: Duration = Duration::from_millis(5);
 

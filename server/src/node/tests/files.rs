@@ -1,9 +1,9 @@
 //! Tests of how a node's files follow its data, and of what a start reads of them.
 
 use super::*;
-use crate::disk::simulated::Kept;
-use crate::log::segment_first;
-use crate::mutant::{Mutant, shows};
+use crate::storage::disk::simulated::Kept;
+use crate::storage::log::segment_first;
+use crate::support::mutant::{Mutant, shows};
 
 const MIB: u64 = 1 << 20;
 

@@ -1,7 +1,7 @@
 //! Tests of clusters that have formed, where some nodes do not know it yet.
 
 use super::*;
-use crate::mutant::{Mutant, shows};
+use crate::support::mutant::{Mutant, shows};
 
 /// Node 1 knows that the cluster has formed. Node 3 does not, because it has not heard that node 2 has stored
 /// the members. Then node 2 loses its disk, and can no longer tell node 3.

@@ -64,15 +64,15 @@ use quorate_protocol::{
 };
 
 use super::*;
-use crate::checkpoint::{self, Block, CheckpointError, CheckpointEvent, CheckpointHeader};
-use crate::directory::DirectorySettings;
-use crate::disk::Disk;
-use crate::disk::simulated::SimDisk;
-use crate::log::{LogCommand, LogError, LogEvent, LogSettings, SEGMENT_BYTES_MIN};
 use crate::replica::{Membership, ReadFor};
 use crate::sim::effects::{Effect, LogRequest, Stored, encoded};
 use crate::sim::process::{self, CHECKPOINTS, DATA, Process};
-use crate::store::Store;
+use crate::storage::checkpoint::{self, Block, CheckpointError, CheckpointEvent, CheckpointHeader};
+use crate::storage::directory::DirectorySettings;
+use crate::storage::disk::Disk;
+use crate::storage::disk::simulated::SimDisk;
+use crate::storage::log::{LogCommand, LogError, LogEvent, LogSettings, SEGMENT_BYTES_MIN};
+use crate::storage::store::Store;
 
 const HEARTBEAT: Duration = Duration::from_millis(50);
 
@@ -328,7 +328,7 @@ impl World {
             Effect::Log(command) => self.machine(id).commands.push_back(command),
             Effect::ReadLog(request) => self.machine(id).reads.push_back(request),
             Effect::Checksums(marks) => {
-                crate::directory::store_checksum(&self.disk(id), Path::new(DATA), &marks).unwrap();
+                crate::storage::directory::store_checksum(&self.disk(id), Path::new(DATA), &marks).unwrap();
             }
             Effect::CheckpointBegins(header) => self.machine(id).checkpoints.push(header),
             Effect::CheckpointBlock { block, is_last } => self.machine(id).blocks.push((block, is_last)),

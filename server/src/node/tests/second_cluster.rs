@@ -74,7 +74,7 @@ fn a_stopped_node_joins_with_an_empty_directory_and_all_members_in_its_settings(
 fn a_stopped_node_works_again_without_its_mark() {
     let mut world = with_second_cluster();
     world.call(3, 1).unwrap_err();
-    world.disk(1).remove(&Path::new(DATA).join(crate::directory::SECOND_CLUSTER)).unwrap();
+    world.disk(1).remove(&Path::new(DATA).join(crate::storage::directory::SECOND_CLUSTER)).unwrap();
     world.restart(1);
     world.run(&[1, 2, 3], 3);
     assert_works(&mut world, 1);

@@ -2,8 +2,8 @@
 
 use quorate_protocol::response::SessionError;
 
-use crate::mutant::{Mutant, shows};
-use crate::store::Session;
+use crate::storage::store::Session;
+use crate::support::mutant::{Mutant, shows};
 
 use super::sessions::{open_session, session_error, with_acks, write_in};
 use super::*;

@@ -4,7 +4,7 @@ use quorate_protocol::ConfigurationChange;
 use quorate_protocol::response::SessionError;
 
 use super::*;
-use crate::mutant::{Mutant, shows};
+use crate::support::mutant::{Mutant, shows};
 
 const TIMEOUT: Duration = Duration::from_secs(16);
 

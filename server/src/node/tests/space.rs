@@ -115,10 +115,10 @@ fn if_no_checkpoint_fits_the_rest_of_the_disk_is_kept_for_deletes() {
 fn a_checkpoint_that_has_failed_is_reported_and_repeated_without_any_write() {
     let mut world = World::with(1, 1, |settings| settings.checkpoint_interval_bytes = 1000).form();
     put(&mut world, 0).receipt();
-    world.disk(1).fill(crate::disk::simulated::Room::None);
+    world.disk(1).fill(crate::storage::disk::simulated::Room::None);
     pass(&mut world, 1 << 40);
     assert!(world.machine(1).node.health().problem(ProblemKind::CheckpointFails).is_some());
-    world.disk(1).fill(crate::disk::simulated::Room::Any);
+    world.disk(1).fill(crate::storage::disk::simulated::Room::Any);
     (0..25).for_each(|_| pass(&mut world, 1 << 40));
     assert_eq!(world.machine(1).node.health().problems, []);
     assert_eq!((space(&mut world).failed_checkpoints, world.status(1).status().checkpoint), (1, 2));
@@ -227,9 +227,9 @@ fn a_checkpoint_begins_if_it_fits_only_because_its_keys_have_no_ttl() {
 fn a_regular_or_repeated_checkpoint_waits_for_room() {
     let mut world = World::with(1, 1, |settings| settings.checkpoint_interval_bytes = 1000).form();
     put(&mut world, 0).receipt();
-    world.disk(1).fill(crate::disk::simulated::Room::None);
+    world.disk(1).fill(crate::storage::disk::simulated::Room::None);
     pass(&mut world, 1 << 40);
-    world.disk(1).fill(crate::disk::simulated::Room::Any);
+    world.disk(1).fill(crate::storage::disk::simulated::Room::Any);
     idle(&mut world, &[1], 1000);
     (0..10).for_each(|_| _ = world.ask(1, write(Mutation::Delete { key: &[b'k'; 4000] })).receipt());
     assert_eq!(world.machine(1).checkpoints.len(), 1);

@@ -1,7 +1,7 @@
 //! Tests of waiting reads, and of clients that do not read their answers.
 
 use super::*;
-use crate::mutant::{Mutant, shows};
+use crate::support::mutant::{Mutant, shows};
 
 /// A cluster with a follower that lacks an entry, and a session token for that entry.
 fn behind() -> (World, Consistency) {

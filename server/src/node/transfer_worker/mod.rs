@@ -16,12 +16,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_protocol::{Index, NodeId};
 
-use crate::checkpoint::part::{self, Checked, InstallError};
-use crate::checkpoint::{self, CheckpointError, CheckpointHeader, CheckpointInfo, Damage, Outgoing, Owner};
-use crate::disk::{Disk, is_shortage, is_unreadable};
-use crate::disk_work::{PieceCommand, PieceEvent, ReadFor};
 use crate::replica::Checkpoint;
-use crate::store::Store;
+use crate::replica::disk_work::{PieceCommand, PieceEvent, ReadFor};
+use crate::storage::checkpoint::part::{self, Checked, InstallError};
+use crate::storage::checkpoint::{
+    self, CheckpointError, CheckpointHeader, CheckpointInfo, Damage, Outgoing, Owner,
+};
+use crate::storage::disk::{Disk, is_shortage, is_unreadable};
+use crate::storage::store::Store;
 use pace::Pace;
 
 /// A command for the files of checkpoints.

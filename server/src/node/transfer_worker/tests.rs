@@ -7,9 +7,9 @@ use quorate_protocol::ClusterId;
 use quorate_protocol::extension;
 
 use super::*;
-use crate::checkpoint::{Block, CheckpointWriter};
-use crate::disk::simulated::{Call, Failure, Fault, SimDisk};
-use crate::mutant::{Mutant, shows};
+use crate::storage::checkpoint::{Block, CheckpointWriter};
+use crate::storage::disk::simulated::{Call, Failure, Fault, SimDisk};
+use crate::support::mutant::{Mutant, shows};
 
 const DIRECTORY: &str = "/checkpoint";
 const CLUSTER: ClusterId = ClusterId([7; 16]);

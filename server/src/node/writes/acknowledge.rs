@@ -51,7 +51,7 @@ use super::durable_positions::DurablePositions;
 use crate::node::effects::{ClientId, Effects};
 use crate::node::requester::Requester;
 use crate::replica::{Replica, Time};
-use crate::store::{Applied, Store};
+use crate::storage::store::{Applied, Store};
 
 /// The greatest number of writes whose clients wait for a number of copies other than the quorum, or for
 /// progress messages. The node refuses further such writes as overloaded.

@@ -32,10 +32,10 @@ use super::effects::Effects;
 use super::operation::Operation;
 use super::requester::Requester;
 
-use crate::directory::Identity;
-use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
-use crate::store::{Applied, History, Store};
+use crate::storage::directory::Identity;
+use crate::storage::store::{Applied, History, Store};
+use crate::support::mutant::{Mutant, is_on};
 use ack_level::{AckLevel, ack_level};
 use acknowledge::Acknowledgements;
 use extension::ExtensionInLog;

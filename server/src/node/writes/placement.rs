@@ -11,12 +11,12 @@ use quorate_protocol::{Index, shard, user};
 
 use super::ack_level::AckLevel;
 use super::{Writes, check_renewals};
-use crate::mutant::{Mutant, is_on};
 use crate::node::base::Context;
 use crate::node::operation::Query;
 use crate::node::requester::Requester;
-use crate::store::mutation::is_blind;
-use crate::store::{Region, Shard, Store};
+use crate::storage::store::mutation::is_blind;
+use crate::storage::store::{Region, Shard, Store};
+use crate::support::mutant::{Mutant, is_on};
 
 /// The last steps in this leader's log that change what becomes of later writes; 0 if there is no such step.
 #[derive(Debug, Default)]

@@ -29,12 +29,12 @@ use quorate_protocol::{Index, SessionId, Term, limits};
 
 use super::Writes;
 use super::ack_level::{AckLevel, ack_level};
-use crate::mutant::{Mutant, is_on};
 use crate::node::base::Context;
 use crate::node::requester::Requester;
 use crate::node::storage::Storage;
 use crate::replica::Time;
-use crate::store::Applied;
+use crate::storage::store::Applied;
+use crate::support::mutant::{Mutant, is_on};
 
 /// How many times the leader records the time and its applied index within one session timeout.
 const RECORDS_PER_TIMEOUT: u32 = 8;

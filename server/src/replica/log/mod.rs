@@ -39,7 +39,7 @@ use quorate_protocol::{Index, Term, limits};
 use smallvec::SmallVec;
 
 use super::{LogCommand, Output};
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 
 pub use tail::Tail;
 pub(super) use tail::longest_prefix;

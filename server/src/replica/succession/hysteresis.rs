@@ -6,8 +6,8 @@ use quorate_protocol::NodeId;
 use quorate_protocol::vitals::Rank;
 
 use super::{LEADER_CHANGE_MEMORY, Succession, settling_time};
-use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
+use crate::support::mutant::{Mutant, is_on};
 
 /// A leader whose load falls by this factor has a new problem.
 const LOAD_COLLAPSE_FACTOR: u64 = 4;

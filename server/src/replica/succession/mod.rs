@@ -17,7 +17,7 @@ use quorate_protocol::vitals::{Rank, Vitals};
 use quorate_protocol::{NodeId, NodeSet, Term};
 
 use super::{Replica, Role, Time};
-use crate::mutant::{Mutant, is_on};
+use crate::support::mutant::{Mutant, is_on};
 use hysteresis::RankHysteresis;
 
 /// Better nodes have this many election timeouts to replace a leader. Their own timeouts end within two.

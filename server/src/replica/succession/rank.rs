@@ -5,9 +5,9 @@ use quorate_protocol::response::Obstacle;
 use quorate_protocol::vitals::{Rank, Vitals};
 use quorate_protocol::{Member, NodeId, NodeSet};
 
-use crate::mutant::{Mutant, is_on};
 use crate::replica::voting::Voting;
 use crate::replica::{Replica, Time};
+use crate::support::mutant::{Mutant, is_on};
 
 /// The rank of a node with these vitals. A leader needs no votes.
 fn rank(node: NodeId, vitals: &Vitals, is_leader: bool, voting: &Voting) -> Rank {

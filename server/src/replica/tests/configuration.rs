@@ -16,7 +16,7 @@ use quorate_protocol::{Configuration, ConfiguredMember, MemberRole};
 use super::super::{AdmitError, ConfigureError, Flow, HardState, ProposeError};
 use super::cluster::Cluster;
 use super::*;
-use crate::mutant::{Mutant, shows};
+use crate::support::mutant::{Mutant, shows};
 
 /// A cluster that nodes 1 to m have formed, with node 1 as its leader.
 fn cluster(m: u8, n: u8) -> Cluster {

@@ -2,7 +2,7 @@
 
 use super::cluster::{Cluster, PendingRead};
 use super::*;
-use crate::mutant::{Mutant, shows};
+use crate::support::mutant::{Mutant, shows};
 
 /// A cluster of m nodes. Node 1, the leader of term 1, is isolated, and only it has entries 11 to 15. Node m
 /// has only entry 1.

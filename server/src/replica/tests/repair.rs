@@ -9,7 +9,7 @@ use quorate_protocol::{Incarnation, Index, Leadership, Member, Term};
 use super::super::{HardState, Input, Message, Output, Recovered, Replica, Settings, Time};
 use super::cluster::Cluster;
 use super::{ELECTION_TIMEOUT, durable, entries, founders, fresh, iterate, member, settings};
-use crate::mutant::{Mutant, shows};
+use crate::support::mutant::{Mutant, shows};
 
 const TICK: Duration = Duration::from_millis(5);
 

@@ -51,7 +51,7 @@ use quorate_protocol::response::Obstacle;
 use super::super::{Message, ReadState, ReadTicket};
 use super::cluster::{Cluster, LONG};
 use super::*;
-use crate::mutant::{Mutant, finds};
+use crate::support::mutant::{Mutant, finds};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 

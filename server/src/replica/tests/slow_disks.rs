@@ -6,7 +6,7 @@ use quorate_protocol::response::Obstacle;
 use super::super::{HardState, LogCommand, Message, ProposeError};
 use super::cluster::{Cluster, LONG};
 use super::*;
-use crate::mutant::{Mutant, shows};
+use crate::support::mutant::{Mutant, shows};
 
 /// The time that a message takes between two replicas.
 const DELAY: Duration = Duration::from_millis(1);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::super::Message;
 use super::cluster::Cluster;
 use super::*;
-use crate::mutant::{Mutant, shows};
+use crate::support::mutant::{Mutant, shows};
 
 const TICK: Duration = Duration::from_millis(10);
 

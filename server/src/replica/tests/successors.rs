@@ -8,7 +8,7 @@ use quorate_protocol::vitals::{Rank, Vitals};
 use super::super::{AdmitError, HandOverError, HardState, Message, ProposeError};
 use super::cluster::Cluster;
 use super::*;
-use crate::mutant::{Mutant, shows};
+use crate::support::mutant::{Mutant, shows};
 
 /// Advances the time by heartbeats. All connected nodes answer.
 fn pass(cluster: &mut Cluster, heartbeats: usize) {

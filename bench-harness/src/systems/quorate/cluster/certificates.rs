@@ -20,7 +20,7 @@ pub(super) fn of_clients(directory: &Path) -> PathBuf {
 /// Makes the certificate files of all nodes of a cluster, and those of its clients.
 #[cfg(feature = "tls")]
 pub(super) fn make(cluster: &str, replicas: u8, directory: &Path) -> anyhow::Result<()> {
-    use quorate_server::certificates::{Authority, Validity, save};
+    use quorate_server::tools::certificates::{Authority, Validity, save};
     use quorate_tls::Identity;
 
     // Nodes warn about certificates that expire within two weeks. A validity of 30 days avoids this warning.

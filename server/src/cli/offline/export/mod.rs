@@ -21,10 +21,10 @@ use super::input::{Input, usual_scratch};
 use super::reached::Reached;
 use super::warn_of;
 use crate::cli::PROGRAM;
-use crate::disk::Disk;
-use crate::offline::archive::Before;
-use crate::offline::{Doubt, OfflineError, Replayed};
-use crate::store::Shard;
+use crate::storage::disk::Disk;
+use crate::storage::store::Shard;
+use crate::tools::offline::archive::Before;
+use crate::tools::offline::{Doubt, OfflineError, Replayed};
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct Export {

@@ -18,10 +18,10 @@ use std::path::Path;
 use quorate_protocol::Index;
 use quorate_protocol::shard::{Slots, Step};
 
-use crate::disk::Disk;
-use crate::offline::archive::{Before, Later, PASS_INTERVAL, choose_backup};
-use crate::offline::{Manifest, OfflineError, Replayed, display_time, scheduled_backups};
-use crate::store::Shard;
+use crate::storage::disk::Disk;
+use crate::storage::store::Shard;
+use crate::tools::offline::archive::{Before, Later, PASS_INTERVAL, choose_backup};
+use crate::tools::offline::{Manifest, OfflineError, Replayed, display_time, scheduled_backups};
 
 /// How much earlier or later another shard may date the same move: one pass, and as much again for the clocks.
 const SKEW_SECONDS: u64 = 2 * PASS_INTERVAL.as_secs();

@@ -9,8 +9,8 @@ use super::super::input::Input;
 use crate::cli::PROGRAM;
 use crate::cli::report::describe_doubt;
 use crate::node::data_bytes_max;
-use crate::offline::{self, Checked, Comparison, Evidence, OfflineError, Regained, display_bytes};
-use crate::settings::Plan;
+use crate::serve::settings::Plan;
+use crate::tools::offline::{self, Checked, Comparison, Evidence, OfflineError, Regained, display_bytes};
 
 /// What an objection prevents.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

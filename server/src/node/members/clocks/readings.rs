@@ -12,9 +12,9 @@ use quorate_protocol::peer::{ClockAnswer, ClockQuestion};
 use quorate_protocol::{NodeId, NodeSet, limits};
 use smallvec::SmallVec;
 
-use crate::mutant::{Mutant, is_on};
 use crate::node::members::links::{LinkState, Links};
 use crate::replica::Time;
+use crate::support::mutant::{Mutant, is_on};
 
 /// Clocks agree if they are at most this far apart.
 pub(super) const TOLERANCE_MS: Offset = 1000;

@@ -5,8 +5,8 @@ use std::cmp::min_by_key;
 use quorate_protocol::extension::Timestamp;
 
 use super::readings::{Interval, Offset, Reading, TOLERANCE_MS, offset};
-use crate::mutant::{Mutant, is_on};
 use crate::replica::Time;
+use crate::support::mutant::{Mutant, is_on};
 
 #[derive(Debug, Default)]
 pub(super) struct Timekeeper {

@@ -60,7 +60,7 @@ use crate::node::health::ShardWait;
 use crate::node::operation::Operation;
 use crate::node::requester::Requester;
 use crate::replica::Time;
-use crate::store::Store;
+use crate::storage::store::Store;
 use reader::Reader;
 use round::Round;
 use table::{Stage, Table, Watch};

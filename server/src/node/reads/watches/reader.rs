@@ -8,7 +8,7 @@ use quorate_protocol::{Index, limits, user};
 
 use super::table::{Watch, count_work};
 use crate::node::reads::range;
-use crate::store::{Cursor, History};
+use crate::storage::store::{Cursor, History};
 
 /// The limit of bytes of history that a reader reads in one look. The last entry that is read may go beyond the
 /// limit.

@@ -12,7 +12,7 @@ use super::reader::{LOOK_BYTES, Look, Reader, bytes_of};
 use super::table::{Stage, WatchId};
 use crate::node::effects::{ClientId, Effects};
 use crate::replica::{Replica, Time};
-use crate::store::Store;
+use crate::storage::store::Store;
 
 /// The limit of bytes of changes that a reader sends in an iteration, and that the first reader reads. The last page and
 /// the last look may go beyond the limit.

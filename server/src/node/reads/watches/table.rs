@@ -15,7 +15,7 @@ use crate::node::effects::{ClientId, Effects};
 use crate::node::reads::range;
 use crate::node::requester::Requester;
 use crate::replica::Time;
-use crate::store::Store;
+use crate::storage::store::Store;
 
 /// A client, and its request that has begun the watch.
 pub(super) type WatchId = (ClientId, u64);

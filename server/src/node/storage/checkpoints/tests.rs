@@ -6,7 +6,7 @@ use quorate_protocol::{
 };
 
 use super::*;
-use crate::directory::DirectorySettings;
+use crate::storage::directory::DirectorySettings;
 
 #[test]
 fn checkpoints_are_due_at_indexes_that_do_not_depend_on_how_fast_they_are_written() {

@@ -5,13 +5,13 @@ use std::path::Path;
 
 use quorate_protocol::Index;
 
-use crate::checkpoint::{self, CheckpointError, CheckpointHeader, Loaded, Owner, Skipped, part};
-use crate::directory::{DataDirectory, Identity};
-use crate::disk::Disk;
-use crate::log::inspect::has_committed_prefix;
 use crate::node::storage::checkpoints::members_at;
 use crate::replica::{Membership, Terms};
-use crate::store::Store;
+use crate::storage::checkpoint::{self, CheckpointError, CheckpointHeader, Loaded, Owner, Skipped, part};
+use crate::storage::directory::{DataDirectory, Identity};
+use crate::storage::disk::Disk;
+use crate::storage::log::inspect::has_committed_prefix;
+use crate::storage::store::Store;
 
 /// The checkpoint from which a node starts.
 pub(super) struct Base {

@@ -3,9 +3,9 @@
 use quorate_protocol::{Index, Leadership, Quorums, Term};
 use thiserror::Error;
 
-use crate::checkpoint::CheckpointError;
-use crate::directory::{DirectoryError, DirectoryErrorKind, Identity};
-use crate::log::{LogError, ReadError};
+use crate::storage::checkpoint::CheckpointError;
+use crate::storage::directory::{DirectoryError, DirectoryErrorKind, Identity};
+use crate::storage::log::{LogError, ReadError};
 
 /// Why a data directory cannot be used.
 #[derive(Debug, Error)]

@@ -3,9 +3,9 @@
 
 use quorate_protocol::{Index, Leadership, Member, Quorums, Term};
 
-use crate::checkpoint::CheckpointHeader;
-use crate::directory::{Identity, StoredVote};
 use crate::node::storage::checkpoints::members_at;
+use crate::storage::checkpoint::CheckpointHeader;
+use crate::storage::directory::{Identity, StoredVote};
 
 /// Whether the other replicas can replace entries that this node has lost (R19). They must be able to elect a
 /// leader, and one of them must hold each committed entry. With a quorum of 1, this node alone may hold a

@@ -11,10 +11,10 @@ use quorate_protocol::{Index, Term};
 use super::base::Base;
 use super::error::RecoveryError;
 use super::expected_log::{Evidence, must_have_log, must_reach_checkpoint};
-use crate::checkpoint::{self, CheckpointError, CheckpointHeader, Skipped};
-use crate::directory::{DataDirectory, Identity};
-use crate::disk::Disk;
-use crate::log::{Log, LogError, LogReader, LogSettings, ReadError, Recovery, Survey, recover};
+use crate::storage::checkpoint::{self, CheckpointError, CheckpointHeader, Skipped};
+use crate::storage::directory::{DataDirectory, Identity};
+use crate::storage::disk::Disk;
+use crate::storage::log::{Log, LogError, LogReader, LogSettings, ReadError, Recovery, Survey, recover};
 
 /// Opens the log. Removes old checkpoints if the log lacks the entries after them.
 pub(super) struct LogOpener<'a> {

@@ -35,15 +35,15 @@ use quorate_protocol::{ClusterId, Durability, Incarnation, Index, Term};
 
 use super::checkpoints::Checkpoints;
 use super::checksum::Checksum;
-use crate::checkpoint;
-use crate::directory::{
-    self, BootId, DataDirectory, DirectoryError, DirectoryLock, DirectorySettings, Identity, Mark, VoteFile,
-};
-use crate::disk::Disk;
-use crate::log::{Log, LogReader, LogSettings};
 use crate::node::settings::NodeSettings;
 use crate::replica::{Membership, Recovered};
-use crate::store::Store;
+use crate::storage::checkpoint;
+use crate::storage::directory::{
+    self, BootId, DataDirectory, DirectoryError, DirectoryLock, DirectorySettings, Identity, Mark, VoteFile,
+};
+use crate::storage::disk::Disk;
+use crate::storage::log::{Log, LogReader, LogSettings};
+use crate::storage::store::Store;
 use base::Base;
 use log_opener::LogOpener;
 use replay::Replay;

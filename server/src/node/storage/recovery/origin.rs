@@ -18,10 +18,10 @@ use quorate_protocol::handshake::Origin;
 use quorate_protocol::{Incarnation, Index};
 
 use super::error::RecoveryError;
-use crate::checkpoint::{self, CheckpointError, NO_CLUSTER};
-use crate::directory::{BootId, DataDirectory, DirectorySettings, Identity};
-use crate::disk::{Disk, is_full};
-use crate::log::{Log, LogSettings};
+use crate::storage::checkpoint::{self, CheckpointError, NO_CLUSTER};
+use crate::storage::directory::{BootId, DataDirectory, DirectorySettings, Identity};
+use crate::storage::disk::{Disk, is_full};
+use crate::storage::log::{Log, LogSettings};
 
 /// Does steps 1 and 2, if the directory's origin can still rise to `index`. The arguments before `index` are those of
 /// [`open`](super::open), which must follow.

@@ -9,13 +9,13 @@ use quorate_protocol::{Index, Term, limits};
 
 use super::base::Base;
 use super::error::RecoveryError;
-use crate::log::LogReader;
-use crate::log::inspect::check_order;
-use crate::mutant::{Mutant, is_on};
 use crate::node::storage::checkpoints::Checkpoints;
 use crate::node::storage::checksum::Checksum;
 use crate::replica::{Membership, Tail, Terms};
-use crate::store::{AHEAD, Decoded, Store};
+use crate::storage::log::LogReader;
+use crate::storage::log::inspect::check_order;
+use crate::storage::store::{AHEAD, Decoded, Store};
+use crate::support::mutant::{Mutant, is_on};
 
 /// Bytes of log read at a time into the tail.
 const READ_BYTES: usize = 4 << 20;

@@ -5,8 +5,8 @@ use std::time::Instant;
 use quorate_protocol::Index;
 
 use super::replay::Replay;
-use crate::directory::DataDirectory;
-use crate::log::{Recovery, TornTail};
+use crate::storage::directory::DataDirectory;
+use crate::storage::log::{Recovery, TornTail};
 
 /// Warns if a copy of the vote was damaged.
 pub(super) fn damaged_vote(directory: &DataDirectory) {

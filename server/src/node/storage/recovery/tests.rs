@@ -13,11 +13,11 @@ use quorate_protocol::{
 };
 
 use super::*;
-use crate::checkpoint::{self, CheckpointHeader, CheckpointWriter};
-use crate::directory::DirectoryErrorKind;
-use crate::disk::simulated::{Call, Failure, Fault, Kept, Replay, SimDisk};
-use crate::offline::{self, Severity};
 use crate::replica::HardState;
+use crate::storage::checkpoint::{self, CheckpointHeader, CheckpointWriter};
+use crate::storage::directory::DirectoryErrorKind;
+use crate::storage::disk::simulated::{Call, Failure, Fault, Kept, Replay, SimDisk};
+use crate::tools::offline::{self, Severity};
 
 const CHECKPOINTS: &str = "/data/checkpoint";
 

@@ -6,9 +6,9 @@ use quorate_protocol::room::Lack;
 use quorate_protocol::user;
 
 use super::budget;
-use crate::checkpoint;
 use crate::node::storage::Storage;
-use crate::store::{Growth, mutation};
+use crate::storage::checkpoint;
+use crate::storage::store::{Growth, mutation};
 
 impl Storage {
     #[inline]

@@ -2,7 +2,7 @@
 
 use quorate_protocol::room::Lack;
 
-use crate::log::{LogQuota, SEGMENT_BYTES};
+use crate::storage::log::{LogQuota, SEGMENT_BYTES};
 
 /// Room for the log never counts as short if it exceeds the next checkpoint by this much.
 pub(super) const AMPLE_BYTES: u64 = 256 << 20;

@@ -22,14 +22,14 @@ use quorate_protocol::room::Lack;
 use quorate_protocol::vitals::{DiskSpace, Usage};
 
 use super::{CheckpointInterval, Storage};
-use crate::checkpoint;
-use crate::directory::Identity;
-use crate::log::{LogCommand, LogQuota};
 use crate::node::effects::Effects;
 use crate::node::transfer_worker::TransferCommand;
 use crate::replica::{Replica, Time};
-use crate::store::Growth;
-use crate::store::stored::ATTRIBUTES_BYTES;
+use crate::storage::checkpoint;
+use crate::storage::directory::Identity;
+use crate::storage::log::{LogCommand, LogQuota};
+use crate::storage::store::Growth;
+use crate::storage::store::stored::ATTRIBUTES_BYTES;
 use budget::{AMPLE_BYTES, Budget, low_from, needed_bytes};
 
 pub(crate) use budget::{DiskNeeds, data_bytes_max};

@@ -1,7 +1,7 @@
 //! The clock of the machine with the backups. It remembers its steps, so it knows when it has shown a time.
 
 use super::*;
-use crate::offline::archive::PASS_INTERVAL;
+use crate::tools::offline::archive::PASS_INTERVAL;
 
 /// 2026-12-24 03:15:00 UTC.
 const BOOTED_AT: Duration = Duration::from_secs(1_798_082_100);

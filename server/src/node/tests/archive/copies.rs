@@ -5,8 +5,8 @@ use std::fs;
 use super::judge::{Judge, Reached};
 use super::storage::{entry_files, files_in};
 use super::*;
-use crate::disk::RealDisk;
-use crate::offline::{Replayed, check};
+use crate::storage::disk::RealDisk;
+use crate::tools::offline::{Replayed, check};
 
 /// The number of times that are asked of each copy.
 const TIMES: usize = 4;

@@ -3,8 +3,8 @@
 use super::clock::StepKind;
 use super::schedule::Schedule;
 use super::*;
-use crate::offline::archive::PASS_INTERVAL;
-use crate::offline::{Changes, NewCluster, scheduled_backups};
+use crate::tools::offline::archive::PASS_INTERVAL;
+use crate::tools::offline::{Changes, NewCluster, scheduled_backups};
 
 const HOUR_MILLISECONDS: i64 = 3_600_000;
 

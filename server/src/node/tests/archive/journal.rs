@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::*;
-use crate::offline::Manifest;
+use crate::tools::offline::Manifest;
 
 pub(super) struct Backup {
     pub(super) name: String,

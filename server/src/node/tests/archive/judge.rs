@@ -12,9 +12,9 @@ use super::history::{History, Start, owned_keys};
 use super::journal::{Backup, Journal, Mark};
 use super::scenario::{NEVER_COMMITTED, Scenario};
 use super::*;
-use crate::disk::RealDisk;
-use crate::offline::archive::{Before, Coverage, Later, PASS_INTERVAL, Span, choose_backup};
-use crate::offline::{Manifest, OfflineError, Replayed, check, scheduled_backups};
+use crate::storage::disk::RealDisk;
+use crate::tools::offline::archive::{Before, Coverage, Later, PASS_INTERVAL, Span, choose_backup};
+use crate::tools::offline::{Manifest, OfflineError, Replayed, check, scheduled_backups};
 
 /// The numbers of times and of indexes that are asked for at the end of a run.
 const TIMES: usize = 60;

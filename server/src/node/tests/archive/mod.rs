@@ -87,7 +87,7 @@ fn an_idle_log_records_that_its_last_write_is_committed_but_not_one_without_a_qu
         let log = &mut world.machine(leader).log;
         log.request_durable_mark();
         log.step(Instant::now).unwrap();
-        crate::offline::check(&world.disk(leader), DATA.as_ref()).unwrap().log.unwrap().committed
+        crate::tools::offline::check(&world.disk(leader), DATA.as_ref()).unwrap().log.unwrap().committed
     };
     let index = world.ask(leader, set("key", "value")).receipt().index;
     assert_eq!(recorded_commit(&mut world), index);

@@ -11,9 +11,9 @@ use super::clock::MachineClock;
 use super::history::{History, Keys, Start, State, owned_keys};
 use super::moves::OpenMove;
 use super::*;
-use crate::offline::NewCluster;
-use crate::offline::archive::Clock;
 use crate::replica::Replica;
+use crate::tools::offline::NewCluster;
+use crate::tools::offline::archive::Clock;
 
 /// The value that only leaders without a quorum get.
 pub(super) const NEVER_COMMITTED: &str = "never committed";

@@ -14,10 +14,10 @@ use super::judge::{Judge, Reached};
 use super::scenario::Scenario;
 use super::storage::{BackupDisk, entry_files};
 use super::*;
-use crate::disk::Cut;
-use crate::disk::simulated::Mounted;
-use crate::offline::Backups;
-use crate::offline::archive::{Archiver, PassError};
+use crate::storage::disk::Cut;
+use crate::storage::disk::simulated::Mounted;
+use crate::tools::offline::Backups;
+use crate::tools::offline::archive::{Archiver, PassError};
 
 const ROUNDS: usize = 40;
 

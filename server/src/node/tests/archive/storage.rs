@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::{fs, io};
 
 use super::*;
-use crate::disk::{Call, Hook, RealDisk};
+use crate::storage::disk::{Call, Hook, RealDisk};
 
 /// All files at or below a path, sorted.
 pub(super) fn files_in(path: &Path) -> Vec<PathBuf> {

@@ -9,7 +9,7 @@ use quorate_protocol::peer::Append;
 use super::super::disks::take_checkpoint;
 use super::super::failover::{leader_of, lose, run_briefly};
 use super::*;
-use crate::mutant::{Mutant, shows};
+use crate::support::mutant::{Mutant, shows};
 
 /// A cluster whose node 3 was isolated for three checkpoints of about 20 large entries each. So node 3 lacks
 /// more entries than it can apply in one iteration of the event loop.

@@ -7,8 +7,8 @@ use quorate_protocol::response::Obstacle;
 
 use super::super::cluster::{Disk, LONG};
 use super::*;
-use crate::mutant::{Mutant, shows};
 use crate::replica::{Message, Output, Standing};
+use crate::support::mutant::{Mutant, shows};
 
 fn link(cluster: &mut Cluster, one: u8, other: u8) {
     cluster.connect(one, other);

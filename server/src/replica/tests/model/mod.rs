@@ -127,7 +127,7 @@ use std::sync::Arc;
 use stateright::{Model, Property};
 
 use super::*;
-use crate::mutant::{Mutant, with};
+use crate::support::mutant::{Mutant, with};
 use digest::{Parts, hash_of};
 use disk::Operation;
 use limits::Counts;

@@ -1,7 +1,7 @@
 //! Tests of starts with a small file that the disk cannot read.
 
 use super::*;
-use crate::disk::simulated::Room;
+use crate::storage::disk::simulated::Room;
 
 /// The small files that a start writes, and that need not be readable.
 const FILES: [&str; 5] = ["vote-a", "vote-b", "members", "members-b", "log/newest.tmp"];
