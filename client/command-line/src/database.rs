@@ -44,12 +44,6 @@ impl Database {
         usize::try_from(number).ok().filter(|number| *number < PREFIXES.len()).map(Self)
     }
 
-    /// Reads an argument that stands for a prefix. That of database 0 is empty, and would take in all others.
-    pub fn with_prefix(text: &str) -> Result<Self, &'static str> {
-        let why = "write 1 to 15, or leave it out: the keys of database 0 are the ordinary ones";
-        text.parse().ok().filter(|database: &Self| database.number() > 0).ok_or(why)
-    }
-
     /// The database of a key of the cluster; none for the keys that the proxy has for itself.
     #[inline]
     pub fn of(stored: &[u8]) -> Option<Self> {

@@ -74,7 +74,7 @@ pub(super) async fn delete_prefix(
     let deleted = async {
         deletion.delete(quorate_client::prefix(prefix).into(), say).await.map_err(|error| match error {
             // A missing permission is found before the first batch.
-            Error::Invalid(_) | Error::Refused(Refusal::BadRequest(_)) => error.into(),
+            Error::Invalid(_) | Error::Explained(_) | Error::Refused(Refusal::BadRequest(_)) => error.into(),
             error => Failure::of_call(&error, format!("{error}; {advice}")),
         })
     };

@@ -257,8 +257,8 @@ impl Builder {
     ///
     /// Fails with [`Error::NoServers`] if no server was given, with [`Error::InvalidServer`] if an address
     /// can never be valid, and with [`Error::Refused`] if the [token](Self::token) does not have the form
-    /// `NAME.SECRET`, the [directory of certificates](Self::tls) is missing, or the [certificates](Self::certificates) are
-    /// wrong. Host names are not resolved yet.
+    /// `NAME.SECRET`. The reason is [`Tls`](crate::Reason::Tls) if the [directory of certificates](Self::tls) is
+    /// missing, or the [certificates](Self::certificates) are wrong. Host names are not resolved yet.
     pub fn build(mut self) -> Result<(Client, Driver), Error> {
         self.settings.servers = address::all_checked(self.settings.servers)?;
         self.settings.token.as_ref().map_or(Ok(()), AccessToken::check)?;

@@ -145,7 +145,8 @@ impl Shared {
             Err(error) => {
                 // Members refuse while they leave or have a new disk, and so do their floors with a late clock.
                 let is_explained = is_of_the_moment(&error)
-                    || matches!(error, Error::Refused(Refusal::BadRequest(_)) | Error::HelloRefused { .. });
+                    || matches!(error, Error::Refused(Refusal::BadRequest(_)) | Error::HelloRefused { .. })
+                    || matches!(error, Error::Explained(_)) && error.kind() == ErrorKind::Refused;
                 assert!(is_explained, "no fault explains this answer to {action:?}: {error:?}");
                 let reason = error
                     .to_string()

@@ -102,8 +102,8 @@ async fn carry_out(
             (Err(refusal), Some(shards)) if refusal.exit == Exit::Refused => {
                 shards.resume(change, refusal).await
             }
-            (Err(Failure { exit: Exit::Unknown, message, .. }), _) => {
-                Err(Failure::new(Exit::Unknown, format!("{message}; {look}")))
+            (Err(unknown @ Failure { exit: Exit::Unknown, .. }), _) => {
+                Err(unknown.reworded(|message| format!("{message}; {look}")))
             }
             (made, _) => made,
         }

@@ -192,7 +192,8 @@ fn permanent_error(link: &Link, error: &ConnectError) -> Option<Error> {
         ConnectError::Refused(refusal) if is_permanent(refusal) => {
             Some(Error::HelloRefused { server: link.address.clone(), refusal: refusal.clone() })
         }
-        ConnectError::Unprotected(_) => Some(Error::bad_request(error)),
+        // The server has accepted the connection. Callers take a refusal for a sign that it runs.
+        ConnectError::Unprotected(_) => Some(Refusal::BadRequest(error.to_string()).into()),
         _ => None,
     }
 }

@@ -7,7 +7,7 @@ use quorate_protocol::shard::ShardId;
 
 use super::{Error, ErrorKind};
 
-/// An error in the client's own words. [`Error`] has a method for each of its facts.
+/// An error in the client's own words. [`Error`](enum@Error) has a method for each of its facts.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Explained {

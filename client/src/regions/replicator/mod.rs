@@ -189,9 +189,12 @@ impl<'a> Link<'a> {
                 "the others have removed this region: run 'quorate regions remove' for it here, too",
             ));
         }
-        for (at, is_upgraded) in [(from, here.is_upgraded), (to, there.is_upgraded)] {
+        let ends = [("sender", from, here.is_upgraded), ("receiver", to, there.is_upgraded)];
+        for (end, at, is_upgraded) in ends {
             if !is_upgraded {
-                step(network, at, Step::Upgrade, PATIENCE).await?;
+                let upgraded = step(network, at, Step::Upgrade, PATIENCE).await;
+                upgraded
+                    .map_err(|error| error.advised(&format!("the {end} must first upgrade its format")))?;
             }
         }
         // A receiver that has not heard of the sender yet learns of it from the first page.
