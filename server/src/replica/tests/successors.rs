@@ -78,9 +78,9 @@ fn a_leader_whose_disk_is_full_or_hangs_stays_where_too_few_could_replace_it() {
         shows(Mutant::HandOverWithoutVoters, || {
             let mut cluster = without(5, 2, &[4, 5]);
             cluster.set_obstacle(1, Some(obstacle));
-            pass(&mut cluster, 20);
+            pass_with_vitals(&mut cluster, 20);
             cluster.set_obstacle(1, None);
-            pass(&mut cluster, 20);
+            pass_with_vitals(&mut cluster, 20);
             cluster.propose(b"value").expect("a node leads when the disk is well again");
         });
     }
@@ -103,12 +103,12 @@ fn a_leader_whose_disk_hangs_steps_down_as_soon_as_it_sees_a_later_term() {
 #[test]
 fn a_leader_whose_disk_hangs_together_with_others_stays_where_too_few_could_replace_it() {
     let mut cluster = Cluster::elected(5, 2, |_| {});
-    pass(&mut cluster, 2);
+    pass_with_vitals(&mut cluster, 2);
     [1, 4, 5].into_iter().for_each(|id| cluster.set_obstacle(id, Some(Obstacle::DiskStalled)));
-    pass(&mut cluster, 20);
+    pass_with_vitals(&mut cluster, 20);
     [4, 5].into_iter().for_each(|id| cluster.isolate(id)); // Only the disk of node 1 answers again.
     cluster.set_obstacle(1, None);
-    pass(&mut cluster, 40);
+    pass_with_vitals(&mut cluster, 40);
     cluster.propose(b"value").expect("node 1 goes on with nodes 2 and 3");
 }
 
@@ -119,9 +119,11 @@ fn a_follower_that_is_asked_to_count_pre_votes_tells_its_leader_and_does_not_cam
         let mut cluster = Cluster::elected(3, 3, |_| {});
         let message = &PeerMessage::TimeoutNow(TimeoutNow { term: 1, needs: 3 });
         cluster.iterate(2, |replica, now| replica.step(now, Input::Message { from: member(1), message }));
-        for (from, to) in [(2, 1), (2, 3), (1, 2), (3, 2)] {
+        for (from, to) in [(2, 1), (2, 3), (1, 2)] {
             cluster.deliver(from, to);
         }
+        assert!(cluster.link(2, 1).queue.is_empty(), "two pre-votes elect, but three were asked for");
+        cluster.deliver(3, 2);
         assert_eq!(cluster.link(2, 1).queue.len(), 1, "the offer to lead");
         pass(&mut cluster, 20);
         assert_eq!((cluster.leader(), cluster.replica(1).term()), (Some(1), 1));
@@ -335,6 +337,7 @@ fn a_leader_that_hears_too_few_gives_way_only_to_one_that_would_be_elected() {
         // finishes operations.
         cluster.disconnect(1, 3);
         for _ in 0..60 {
+            cluster.exchange_vitals();
             cluster.advance(HEARTBEAT);
             [1, 2].into_iter().for_each(|id| cluster.sync(id));
             let disk = &mut cluster.member(3).disk;
@@ -345,8 +348,8 @@ fn a_leader_that_hears_too_few_gives_way_only_to_one_that_would_be_elected() {
             }
         }
         cluster.connect(1, 3);
-        pass(&mut cluster, 40);
-        assert!(cluster.leader().is_some(), "seed {seed}: no node leads");
+        pass_with_vitals(&mut cluster, 40);
+        assert_eq!((cluster.leader(), cluster.replica(1).term()), (Some(1), 1), "seed {seed}");
     }
 }
 
@@ -368,7 +371,7 @@ fn a_leader_that_cannot_write_hands_over_although_it_does_not_hear_all_who_can()
 fn a_leader_with_a_full_disk_stays_where_nobody_else_could_write() {
     let mut cluster = without(3, 2, &[3]);
     cluster.set_obstacle(1, Some(Obstacle::DiskFull));
-    pass(&mut cluster, 200);
+    pass_with_vitals(&mut cluster, 200);
     assert_eq!((cluster.leader(), cluster.replica(1).term()), (Some(1), 1));
 }
 
