@@ -261,7 +261,7 @@ pub enum Payload<'a> {
     },
     /// Changes what the shard owns or knows.
     Shard(Box<shard::Step>),
-    /// Changes what the region shares or knows. The same replicas know this entry.
+    /// Changes what the region shares or knows.
     Region {
         /// The time of the leader.
         now: Timestamp,

@@ -14,8 +14,8 @@ pub struct Survey {
     pub report: Report,
     /// Whether the region has applied [`Step::Upgrade`](super::Step::Upgrade).
     pub is_upgraded: bool,
-    /// For each seat, whether the changes of its region last came without the checks of a [`Parcel`](super::Parcel).
-    pub gets_pages: [bool; REGIONS_MAX],
+    /// Keeps the later fields in their places.
+    unused: [bool; REGIONS_MAX],
     /// How the region handles conditions on shared keys.
     pub conditions: Conditions,
     /// How many milliseconds its latest stamp is ahead of its clock.
@@ -53,7 +53,7 @@ impl Survey {
         Self {
             report,
             is_upgraded: false,
-            gets_pages: [false; REGIONS_MAX],
+            unused: [false; REGIONS_MAX],
             conditions: Conditions::Refused,
             stamps_ahead_ms: 0,
             problems: Vec::new(),

@@ -264,15 +264,6 @@ fn an_earlier_copy_that_is_the_last_region_is_not_told_to_delete_its_keys() {
 }
 
 #[test]
-fn an_upgraded_region_knows_whether_it_gets_pages_or_parcels() {
-    let [eu, mut us] = upgraded();
-    us.step(Step::Merge(eu.page(&us, 0)));
-    assert!(us.own().gets_pages(0));
-    carry(&eu, &mut us);
-    assert!(!us.own().gets_pages(0));
-}
-
-#[test]
 fn lag_is_a_problem_in_both_directions_and_after_the_clock_was_set_back() {
     let mut logs = upgraded();
     logs[0].write(Some("unsent"));

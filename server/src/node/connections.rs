@@ -17,7 +17,7 @@ const UNUSED_ENTRIES_MAX: Index = 100;
 /// Other replicas.
 impl Node {
     /// How this node introduces itself to replicas.
-    pub fn introduction(&self) -> ReplicaIdentity {
+    pub(crate) fn introduction(&self) -> ReplicaIdentity {
         self.base.introduction()
     }
 
@@ -27,7 +27,7 @@ impl Node {
     }
 
     /// The replicas that this node waits for before the cluster can form; empty once it has formed.
-    pub fn awaited(&self) -> NodeSet {
+    pub(crate) fn awaited(&self) -> NodeSet {
         let formation = &self.base.members.formation;
         if formation.is_formed() { NodeSet::default() } else { formation.missing() }
     }
@@ -92,7 +92,11 @@ impl Node {
     }
 
     /// Checks the introduction of another replica, and stores what this node learns from it.
-    pub fn meet(&mut self, peer: &ReplicaIdentity, effects: &mut impl Effects) -> Result<(), HelloRefusal> {
+    pub(crate) fn meet(
+        &mut self,
+        peer: &ReplicaIdentity,
+        effects: &mut impl Effects,
+    ) -> Result<(), HelloRefusal> {
         if self.base.members.formation.is_told_by(peer) {
             self.identity_changed(effects);
         }
@@ -122,7 +126,7 @@ impl Node {
 
     /// Connects this node to a replica whose connections it has accepted without knowing the replica's
     /// address. `address` is the `HOST:PORT` at which the replica says that other replicas connect to it.
-    pub fn note_address(&mut self, node: NodeId, address: &str, effects: &mut impl Effects) {
+    pub(crate) fn note_address(&mut self, node: NodeId, address: &str, effects: &mut impl Effects) {
         let members = &mut self.base.members;
         if members.learn_address(node, address) {
             match &self.phase {
@@ -133,7 +137,7 @@ impl Node {
     }
 
     /// The `HOST:PORT` of each member, this node included, at which other members connect to it.
-    pub fn member_addresses(&self) -> &BTreeMap<NodeId, String> {
+    pub(crate) fn member_addresses(&self) -> &BTreeMap<NodeId, String> {
         &self.base.members.addresses
     }
 

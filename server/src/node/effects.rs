@@ -71,7 +71,7 @@ pub trait Effects {
     fn read_log(&mut self, to: ReadFor, from: Index, through: Index, bytes_max: usize);
 
     /// Carries out a command for sending or receiving a checkpoint, with a
-    /// [`TransferWorker`](super::TransferWorker). The result comes back as
+    /// `TransferWorker`. The result comes back as
     /// [`Event::Transfer`](super::Event::Transfer). [`TransferCommand::InstallPart`] first gives up a
     /// checkpoint that this node is [writing itself](Self::begin_checkpoint).
     fn transfer(&mut self, command: TransferCommand);

@@ -80,7 +80,8 @@ pub(crate) use storage::{
     must_reach_checkpoint, raise_origin,
 };
 pub use storage::{Opened, RecoveryError, State, open};
-pub use transfer_worker::{Installed, TransferCommand, TransferEvent, TransferWorker};
+pub(crate) use transfer_worker::TransferWorker;
+pub use transfer_worker::{Installed, TransferCommand, TransferEvent};
 
 /// A node: the replication core together with the data, the log, the checkpoints and the waiting clients.
 pub struct Node {
@@ -124,7 +125,7 @@ impl Node {
     }
 
     /// Says [which shard](crate::serve::server::ServerSettings::shard) this node's cluster is to become.
-    pub fn of_shard(mut self, shard: ShardId) -> Self {
+    pub(crate) fn of_shard(mut self, shard: ShardId) -> Self {
         self.base.shard = shard;
         self.waiting_if(shard != 1)
     }
@@ -178,18 +179,18 @@ impl Node {
 
     /// Called after the last iteration of the event loop. Passes the store to [`Effects::discard`], which frees
     /// its memory. Later requests are refused.
-    pub fn discard_store(&mut self, effects: &mut impl Effects) {
+    pub(crate) fn discard_store(&mut self, effects: &mut impl Effects) {
         self.base.is_stopping = true;
         effects.discard(std::mem::take(&mut self.base.storage.store));
     }
 
     /// Whether requests are refused because the node is about to stop.
-    pub fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.base.is_stopping
     }
 
     /// Whether this node has work to finish before it stops: unanswered requests, or a leadership transfer.
-    pub fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         self.phase
             .running()
             .is_some_and(|running| running.owes_answers(self.base.is_stopping) || running.is_handing_over())

@@ -25,7 +25,7 @@ pub(crate) const UNCOMMITTED_CHANGES_MAX: usize = 8;
 
 impl Replica {
     /// Begins to replace the members and the quorum. Returns the index of the log entry that contains the new
-    /// configuration. The change is complete when [`Membership::is_settled`](super::Membership::is_settled)
+    /// configuration. The change is complete when `Membership::is_settled`
     /// returns true.
     pub fn configure(&mut self, now: Time, configuration: &Configuration) -> Result<Index, ConfigureError> {
         let Role::Leader(leader) = &self.role else { return Err(ConfigureError::NotLeader) };

@@ -258,7 +258,7 @@ impl Replica {
     /// Extends the election timeout by `time`, which this node spent storing its term and vote. Meanwhile it
     /// could hear no leader. If this node waits for answers of others, it adds the same time again, because
     /// they must also store their terms and votes.
-    pub fn was_held_up(&mut self, time: Time) {
+    pub(crate) fn was_held_up(&mut self, time: Time) {
         let waits_for_others = matches!(self.role, Role::Candidate(_) | Role::Inquirer(_))
             && !is_on(Mutant::ElectionsWithoutPatience);
         let time_for_others = if waits_for_others { time.min(SLOW_DISK_EXTENSION_MAX) } else { Time::ZERO };

@@ -87,7 +87,7 @@ impl LeadershipTransfer {
 impl Replica {
     /// Begins a leadership transfer to the node `to`. If `to` is `None`, a follower of the highest
     /// rank becomes the leader. Writes are refused until this node no longer leads or the transfer fails;
-    /// see [`is_handing_over`](Self::is_handing_over). A repeated request does not prolong the transfer.
+    /// see `is_handing_over`. A repeated request does not prolong the transfer.
     pub fn hand_over(&mut self, now: Time, to: Option<NodeId>) -> Result<(), HandOverError> {
         if !self.uses_elections() {
             return Err(HandOverError::Configured);
@@ -137,7 +137,7 @@ impl Replica {
     }
 
     /// Whether a leadership transfer is under way.
-    pub fn is_handing_over(&self) -> bool {
+    pub(crate) fn is_handing_over(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.leadership_transfer.is_some())
     }
 

@@ -50,7 +50,7 @@ pub enum Standing {
 
 impl Standing {
     /// Whether a replica with this standing gives votes.
-    pub fn votes(self) -> bool {
+    pub(crate) fn votes(self) -> bool {
         matches!(self, Self::Member | Self::Outgoing | Self::Added | Self::Leaving)
     }
 
@@ -61,7 +61,7 @@ impl Standing {
     }
 
     /// Whether the replica can confirm that the leader still leads, or help to elect another one.
-    pub fn confirms(self) -> bool {
+    pub(crate) fn confirms(self) -> bool {
         matches!(self, Self::Member | Self::Added | Self::Leaving)
     }
 }
@@ -141,7 +141,7 @@ impl Membership {
     }
 
     /// Whether a log entry has set a configuration.
-    pub fn is_configured(&self) -> bool {
+    pub(crate) fn is_configured(&self) -> bool {
         let is_configured = |(_, change): &(Index, Change)| matches!(change, Change::Configure(_));
         matches!(self.base, Roster::Configured(_)) || self.changes.iter().any(is_configured)
     }
@@ -275,7 +275,7 @@ impl Membership {
     /// The members with which a node continues after a checkpoint that ends at `index`, before it takes the
     /// later changes from its log. `base` holds the members in the checkpoint. `previous` holds those that this
     /// node knew before, which may include later committed changes.
-    pub fn of_checkpoint(base: Self, index: Index, previous: Option<&Self>) -> Self {
+    pub(crate) fn of_checkpoint(base: Self, index: Index, previous: Option<&Self>) -> Self {
         let Some(previous) = previous else { return base };
         let committed = previous.committed;
         // Uncommitted changes are left out, as they count only if the log still has their entries.
@@ -296,14 +296,14 @@ impl Membership {
     /// Restores the changes after the index `after`, whose entries were lost when the log was damaged. They
     /// are taken from `previous`, the membership that this node knew before the damage. The changes may be
     /// committed, so the node must use them even before it has received their entries again.
-    pub fn add_lost(&mut self, previous: &Self, after: Index) {
+    pub(crate) fn add_lost(&mut self, previous: &Self, after: Index) {
         let lost_changes =
             previous.changes.iter().filter(|(index, _)| *index > after && *index > self.committed);
         self.changes.extend(lost_changes.cloned());
     }
 
     /// Whether `member` is a voting member at `index` of the log.
-    pub fn has_at(&self, index: Index, member: Member) -> bool {
+    pub(crate) fn has_at(&self, index: Index, member: Member) -> bool {
         let mut changes = self.changes.iter().rev().filter(|(change_index, _)| *change_index <= index);
         let is_voter_after_changes = changes.find_map(|(_, change)| change.has_voter(member));
         is_voter_after_changes
@@ -363,7 +363,7 @@ impl Membership {
 
     /// Whether `member` is a voting member if the commit index is `index` and uncommitted changes are
     /// ignored.
-    pub fn has_committed(&self, index: Index, member: Member) -> bool {
+    pub(crate) fn has_committed(&self, index: Index, member: Member) -> bool {
         self.has_at(index.max(self.committed), member)
     }
 
@@ -419,7 +419,7 @@ impl Membership {
 
     /// The configuration at `index` of the log, to be stored in a checkpoint at that index; `None` if the
     /// cluster still has the quorum and the nodes with which it formed.
-    pub fn configuration_at(&self, index: Index) -> Option<Configuration> {
+    pub(crate) fn configuration_at(&self, index: Index) -> Option<Configuration> {
         match self.roster(index) {
             Roster::Formed(_) => None,
             Roster::Configured(configuration) => Some(configuration),
@@ -427,7 +427,8 @@ impl Membership {
     }
 
     /// The index of the last change, if this change may be uncommitted. `commit` is the commit index.
-    pub fn change_after(&self, commit: Index) -> Option<Index> {
+    #[cfg(test)]
+    pub(crate) fn change_after(&self, commit: Index) -> Option<Index> {
         self.changes.last().map(|(index, _)| *index).filter(|index| *index > commit.max(self.committed))
     }
 
@@ -463,7 +464,7 @@ impl Membership {
 
     /// The last change of the members, if it is the admission of a replica with a new disk. `None` if the
     /// change is at or before `index`, or is known to be committed.
-    pub fn admission_after(&self, index: Index) -> Option<(Index, Member)> {
+    pub(crate) fn admission_after(&self, index: Index) -> Option<(Index, Member)> {
         match self.changes.last() {
             Some((change_index, Change::Admit(member))) if *change_index > index.max(self.committed) => {
                 Some((*change_index, *member))
@@ -490,18 +491,18 @@ impl Membership {
     }
 
     /// Whether the last configuration is known to have settled, if the commit index is `commit`.
-    pub fn is_settled(&self, commit: Index) -> bool {
+    pub(crate) fn is_settled(&self, commit: Index) -> bool {
         !self.lacks_settle_entry() && self.settle <= commit
     }
 
     /// Whether the last configuration is known to be committed, if the commit index is `commit`.
-    pub fn is_configuration_committed(&self, commit: Index) -> bool {
+    pub(crate) fn is_configuration_committed(&self, commit: Index) -> bool {
         self.configured_at() <= self.changes_committed_through(commit)
     }
 
     /// The index of the entry that set the current configuration; 0 if the cluster still has the one with
     /// which it formed, or if the entry is so old that it was forgotten.
-    pub fn configured_at(&self) -> Index {
+    pub(crate) fn configured_at(&self) -> Index {
         let is_configuration = |(_, change): &&(Index, Change)| matches!(change, Change::Configure(_));
         self.changes.iter().rev().find(is_configuration).map_or(0, |(index, _)| *index)
     }

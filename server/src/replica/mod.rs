@@ -10,7 +10,7 @@
 //! # A write
 //!
 //! 1. [`Replica::propose`] adds an entry to the leader's batch, in memory. Once the cluster has used a newer
-//!    feature such as a TTL, every write needs the leader's time, and takes [`Replica::propose_extension`] instead.
+//!    feature such as a TTL, every write needs the leader's time, and takes `Replica::propose_extension` instead.
 //! 2. When the iteration ends, `take_outputs` asks the caller (`node/running/outputs.rs`) to send the batch to the
 //!    followers (`replicate_to_followers` in `leader.rs`), and to write it to the log.
 //! 3. Each follower stores the entry, and acknowledges it (`follower.rs`). At the leader, [`Replica::step`] passes
@@ -87,10 +87,12 @@ pub use log::{Tail, Terms};
 pub use membership::{Membership, Standing};
 pub use messages::{AdmitError, ConfigureError, Input, LogRead, Message, Output, ProposeError};
 pub use progress::{Flow, Progress};
-pub use reads::{ReadError, ReadState, ReadTicket};
-pub use roster::Roster;
-pub use sending::{CHECKPOINT_WINDOW_BYTES, Checkpoint, Transfer};
-pub use settings::{HardState, Recovered, Settings, led_since};
+pub use reads::ReadError;
+pub(crate) use reads::{ReadState, ReadTicket};
+pub(crate) use roster::Roster;
+pub use sending::{Checkpoint, Transfer};
+pub(crate) use settings::led_since;
+pub use settings::{HardState, Recovered, Settings};
 pub(crate) use succession::{Survey, settling_time, time_limit};
 
 use ballots::Ballot;
@@ -274,24 +276,24 @@ impl Replica {
     /// Sets the reason why this node takes no entries, or clears it. While there is such a reason, a follower
     /// still acknowledges durable entries and applies committed ones. If this node leads, the caller decides
     /// which writes it still proposes.
-    pub fn set_obstacle(&mut self, obstacle: Option<Obstacle>) {
+    pub(crate) fn set_obstacle(&mut self, obstacle: Option<Obstacle>) {
         self.obstacle = obstacle;
     }
 
     /// Stops leading, following and voting for good. To the others, this replica is like one that is down.
-    pub fn withdraw(&mut self) {
+    pub(crate) fn withdraw(&mut self) {
         self.elections.stepped_down += u64::from(self.is_leader());
         self.has_withdrawn = true;
         self.follow(None);
     }
 
     /// Whether [`withdraw`](Self::withdraw) was called, now or before a restart.
-    pub fn has_withdrawn(&self) -> bool {
+    pub(crate) fn has_withdrawn(&self) -> bool {
         self.has_withdrawn
     }
 
     /// Whether this node leads and can reach enough replicas to commit writes.
-    pub fn leads_quorum(&self, now: Time) -> bool {
+    pub(crate) fn leads_quorum(&self, now: Time) -> bool {
         self.is_leader() && self.reachable(now) >= self.quorums().quorum()
     }
 
@@ -304,7 +306,7 @@ impl Replica {
 
     /// Like [`propose`](Self::propose), for a payload that was added to the log's format later, such as a write
     /// with the leader's time. Such a payload never changes the members.
-    pub fn propose_extension(
+    pub(crate) fn propose_extension(
         &mut self,
         now: Time,
         payload: &extension::Payload<'_>,

@@ -113,12 +113,12 @@ impl Progress {
     }
 
     /// Whether the follower would store a new write now.
-    pub fn is_reachable(&self, now: Time, timeout: Time) -> bool {
+    pub(crate) fn is_reachable(&self, now: Time, timeout: Time) -> bool {
         self.is_heard(now, timeout) && self.flow == Flow::Streaming
     }
 
     /// Whether the follower has answered within `timeout`, and the connection to it is up.
-    pub fn is_heard(&self, now: Time, timeout: Time) -> bool {
+    pub(crate) fn is_heard(&self, now: Time, timeout: Time) -> bool {
         self.connected && self.was_heard(now, timeout)
     }
 

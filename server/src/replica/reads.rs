@@ -38,7 +38,7 @@ const CLOCK_DRIFT_DIVISOR: u32 = 10;
 
 /// A linearizable read that waits to be answered.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct ReadTicket {
+pub(crate) struct ReadTicket {
     /// The term in which the read arrived.
     term: Term,
     /// The first heartbeat round that can confirm the read; 0 if the read needs no confirmation.
@@ -49,7 +49,7 @@ pub struct ReadTicket {
 
 /// The state of a linearizable read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ReadState {
+pub(crate) enum ReadState {
     /// The read may be answered from memory now.
     Ready,
     /// The read waits until other replicas confirm this leader, or until entries are applied.
@@ -125,7 +125,7 @@ impl Confirmations {
 impl Replica {
     /// Accepts a linearizable read. It may be answered once [`read_state`](Self::read_state) returns
     /// [`ReadState::Ready`].
-    pub fn request_read(&mut self, now: Time) -> Result<ReadTicket, ReadError> {
+    pub(crate) fn request_read(&mut self, now: Time) -> Result<ReadTicket, ReadError> {
         let Role::Leader(leader) = &self.role else { return Err(ReadError::NotLeader) };
         let commit = self.log.commit();
         let first_of_term = leader.first_of_term;
@@ -167,7 +167,7 @@ impl Replica {
     }
 
     /// The state of a read that [`request_read`](Self::request_read) has accepted.
-    pub fn read_state(&self, ticket: &ReadTicket) -> ReadState {
+    pub(crate) fn read_state(&self, ticket: &ReadTicket) -> ReadState {
         match &self.role {
             Role::Leader(leader) if self.hard_state.term == ticket.term => {
                 let is_confirmed = ticket.round == 0 || self.confirmed_round(leader) >= ticket.round;

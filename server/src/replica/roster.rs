@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// The members of the cluster at one index of the log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub enum Roster {
+pub(crate) enum Roster {
     /// The replicas that formed the cluster, each with its current incarnation. The quorum is the one with
     /// which the cluster formed.
     Formed(BTreeMap<NodeId, Incarnation>),

@@ -21,7 +21,7 @@ use super::{Flow, Message, Output, PieceCommand, Progress, ReadFor, Replica, Rol
 /// The maximum number of checkpoint bytes that the leader has sent to a follower and that the follower has
 /// not reported as written. A transfer needs this much memory on the leader, and up to twice as much on the
 /// follower.
-pub const CHECKPOINT_WINDOW_BYTES: u64 = 2 << 20;
+pub(crate) const CHECKPOINT_WINDOW_BYTES: u64 = 2 << 20;
 
 /// How many bytes of a checkpoint are read at once. They are sent in smaller pieces.
 const CHECKPOINT_READ_BYTES_MAX: u64 = 1 << 20;

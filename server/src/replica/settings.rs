@@ -55,7 +55,7 @@ pub struct HardState {
 impl HardState {
     /// Whether a node that has promised `earlier` may store this hard state. The term must not fall, and a vote
     /// must not change within its term (R6).
-    pub fn may_follow(&self, earlier: &Self) -> bool {
+    pub(crate) fn may_follow(&self, earlier: &Self) -> bool {
         self.term > earlier.term
             || self.term == earlier.term
                 && (earlier.voted_for.is_none() || self.voted_for == earlier.voted_for)
@@ -81,7 +81,7 @@ pub struct Recovered {
     pub applied: Index,
     /// The entries after `applied`. All of them are durable on this node, but they may be uncommitted (R17).
     pub tail: Tail,
-    /// Whether the replica had [withdrawn](super::Replica::withdraw).
+    /// Whether the replica had withdrawn.
     pub has_withdrawn: bool,
 }
 
@@ -95,6 +95,6 @@ impl Recovered {
 
 /// For a node that now leads in `term`, returns the first term of its unbroken run of terms as leader. Its
 /// previous run lasted from `since` to `led`; `led` is 0 if it had never led.
-pub fn led_since(since: Term, led: Term, term: Term) -> Term {
+pub(crate) fn led_since(since: Term, led: Term, term: Term) -> Term {
     if led > 0 && term <= led + 1 { since } else { term }
 }

@@ -14,7 +14,7 @@ impl Replica {
     }
 
     /// Whether this node campaigns.
-    pub fn is_candidate(&self) -> bool {
+    pub(crate) fn is_candidate(&self) -> bool {
         matches!(self.role, Role::Candidate(_))
     }
 
@@ -26,7 +26,7 @@ impl Replica {
     /// Whether this node may vote. It must be a voting member. If its disk was replaced, it must also know
     /// that the admission of the new disk is committed. Otherwise the node could vote twice in a term: once
     /// with each disk (R26, R27).
-    pub fn is_voting(&self) -> bool {
+    pub(crate) fn is_voting(&self) -> bool {
         self.standing().votes() && !self.has_withdrawn || is_on(Mutant::WipedNodeVotes)
     }
 
@@ -63,7 +63,7 @@ impl Replica {
     }
 
     /// Whether this node leads, and has applied all entries of earlier leaders.
-    pub fn has_applied_earlier_terms(&self) -> bool {
+    pub(crate) fn has_applied_earlier_terms(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if self.log.applied() >= leader.first_of_term)
     }
 
@@ -149,12 +149,12 @@ impl Replica {
     }
 
     /// The index of the first entry that is in memory.
-    pub fn tail_first(&self) -> Option<Index> {
+    pub(crate) fn tail_first(&self) -> Option<Index> {
         self.log.tail().first()
     }
 
     /// The size in bytes of the entries in memory that come after `index`.
-    pub fn bytes_above(&self, index: Index) -> usize {
+    pub(crate) fn bytes_above(&self, index: Index) -> usize {
         self.log.tail().bytes_above(index)
     }
 
@@ -175,7 +175,7 @@ impl Replica {
 
     /// The entries that are not applied yet, batch by batch. Entries of the current iteration of the event loop
     /// are left out.
-    pub fn unapplied(&self) -> impl Iterator<Item = Bytes> {
+    pub(crate) fn unapplied(&self) -> impl Iterator<Item = Bytes> {
         self.log.tail().range(self.log.applied(), self.log.last()).map(|(_, entries)| entries)
     }
 

@@ -137,7 +137,7 @@ impl Authority {
     }
 
     /// The cluster's name in certificates.
-    pub fn domain(&self) -> &str {
+    pub(crate) fn domain(&self) -> &str {
         &self.domain
     }
 

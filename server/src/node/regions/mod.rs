@@ -284,7 +284,6 @@ fn survey(base: &Base, report: Report) -> Survey {
     let mut survey = Survey::new(report);
     if let Some(own) = store.region() {
         (survey.is_upgraded, survey.conditions) = (own.is_upgraded(), own.conditions());
-        survey.gets_pages = std::array::from_fn(|seat| own.gets_pages(seat));
         survey.stamps_ahead_ms = own.stamps_ahead_ms(now);
     }
     let no_room = base

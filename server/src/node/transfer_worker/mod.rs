@@ -127,7 +127,7 @@ pub struct Installed {
 
 /// The directory of checkpoints, and the files that are being sent.
 #[derive(Debug)]
-pub struct TransferWorker {
+pub(crate) struct TransferWorker {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     outgoing: Mutex<BTreeMap<NodeId, Arc<Outgoing>>>,
@@ -157,7 +157,7 @@ impl Drop for ChangeGuard<'_> {
 
 impl TransferWorker {
     /// Creates a worker for the directory that holds the checkpoints.
-    pub fn new(disk: Arc<dyn Disk>, directory: PathBuf) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, directory: PathBuf) -> Self {
         let outgoing = Mutex::default();
         let changes = Mutex::default();
         let ended = Condvar::new();
@@ -172,7 +172,7 @@ impl TransferWorker {
 
     /// Allows no further changes to files, and waits up to `patience` for those under way. Returns whether
     /// they have all ended.
-    pub fn stop(&self, patience: Duration) -> bool {
+    pub(crate) fn stop(&self, patience: Duration) -> bool {
         let mut changes = self.changes();
         changes.is_stopped = true;
         self.pace_verification(u64::MAX); // Its thread must not keep a file open for long after the stop.
@@ -182,7 +182,7 @@ impl TransferWorker {
 
     /// Carries out a command, which may take as long as reading or writing a whole checkpoint. Returns no
     /// event if a [stop](Self::stop) has prevented the command.
-    pub fn carry_out(&self, command: TransferCommand) -> Option<TransferEvent> {
+    pub(crate) fn carry_out(&self, command: TransferCommand) -> Option<TransferEvent> {
         let (disk, directory) = (&*self.disk, &*self.directory);
         Some(match command {
             TransferCommand::Open { to, at_least, verify } => {

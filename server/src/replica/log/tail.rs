@@ -99,7 +99,7 @@ impl Tail {
     }
 
     /// The size in bytes of the entries after `index`.
-    pub fn bytes_above(&self, index: Index) -> usize {
+    pub(crate) fn bytes_above(&self, index: Index) -> usize {
         let position = self.batches.partition_point(|batch| batch.last <= index);
         let Some(batch) = self.batches.get(position) else { return 0 };
         let start = if batch.first > index { 0 } else { batch.end_offset_of(index) };

@@ -17,7 +17,7 @@ pub struct Terms {
 
 impl Terms {
     /// Creates the list from the result of [`Terms::starts`]. `last` is the last index of the log.
-    pub fn from_starts(starts: Vec<(Index, Term)>, last: Index) -> Self {
+    pub(crate) fn from_starts(starts: Vec<(Index, Term)>, last: Index) -> Self {
         debug_assert!(starts.windows(2).all(|pair| pair[0].0 < pair[1].0 && pair[0].1 < pair[1].1));
         Self { starts, last }
     }
@@ -49,30 +49,30 @@ impl Terms {
     }
 
     /// The term of the last entry; 0 if there is none.
-    pub fn last_term(&self) -> Term {
+    pub(crate) fn last_term(&self) -> Term {
         self.starts.last().map_or(0, |(_, term)| *term)
     }
 
     /// The first index of the term to which the entry at `index` belongs; 0 for index 0.
-    pub fn first_of_same_term(&self, index: Index) -> Index {
+    pub(crate) fn first_of_same_term(&self, index: Index) -> Index {
         let next_position = self.starts.partition_point(|(first, _)| *first <= index);
         next_position.checked_sub(1).map_or(0, |position| self.starts[position].0)
     }
 
     /// Whether an entry of `term` can never be at `index`, because an earlier entry has a later term. Only
     /// entries up to `committed` are considered, because later ones may still be truncated.
-    pub fn rule_out(&self, term: Term, index: Index, committed: Index) -> bool {
+    pub(crate) fn rule_out(&self, term: Term, index: Index, committed: Index) -> bool {
         self.starts(committed.min(index)).last().is_some_and(|(_, last)| *last > term)
     }
 
     /// The last index of the term to which the entry at `index` belongs.
-    pub fn last_of_same_term(&self, index: Index) -> Index {
+    pub(crate) fn last_of_same_term(&self, index: Index) -> Index {
         let next_position = self.starts.partition_point(|(first, _)| *first <= index);
         self.starts.get(next_position).map_or(self.last, |(first, _)| first - 1)
     }
 
     /// The last index of `term`; 0 if there is no entry of this term.
-    pub fn last_of(&self, term: Term) -> Index {
+    pub(crate) fn last_of(&self, term: Term) -> Index {
         let search_result = self.starts.binary_search_by_key(&term, |(_, start_term)| *start_term);
         search_result.map_or(0, |position| self.last_of_same_term(self.starts[position].0))
     }

@@ -196,7 +196,7 @@ impl Replica {
     }
 
     /// Whether another replica could be elected and commit, if this leader stepped down. False after a failed attempt.
-    pub fn can_be_done_without(&self, now: Time) -> bool {
+    pub(crate) fn can_be_done_without(&self, now: Time) -> bool {
         let has_transfer_failed = self.succession.successors_tried > 0 && !self.is_handing_over();
         self.uses_elections()
             && !has_transfer_failed

@@ -65,7 +65,7 @@ pub struct ServerSettings {
     /// Settings of replication.
     pub node: NodeSettings,
     /// Bytes of one log segment, at most 1 GiB: a larger value is lowered to
-    /// [`SEGMENT_BYTES_MAX`](crate::storage::log::SEGMENT_BYTES_MAX).
+    /// `SEGMENT_BYTES_MAX`.
     pub segment_bytes: u64,
     /// The rate at which a checkpoint is written, in bytes per second; 0 for no limit. Any other value than
     /// the default is a fixed limit. The default is exceeded to
@@ -124,6 +124,7 @@ impl ServerSettings {
     /// # Errors
     ///
     /// [`ServerError::Listen`] if an address is taken, or does not belong to this machine.
+    #[doc(hidden)]
     pub fn listen(&self, clients: &str, own: Option<&str>) -> Result<Listeners, ServerError> {
         let peers = self.listen_peers.as_deref().or(own);
         match self.is_alone() {

@@ -10,7 +10,7 @@ use crate::support::mutant::{Mutant, is_on};
 /// records.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Block {
-    /// Sessions, encoded by [`encode_session`].
+    /// Sessions, encoded by `encode_session`.
     Sessions(Vec<u8>),
     /// Records, encoded by [`encode_record`].
     Records(Vec<u8>),

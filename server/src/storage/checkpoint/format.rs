@@ -353,7 +353,7 @@ pub(super) fn records(mut payload: &[u8]) -> impl Iterator<Item = Result<Item<'_
 /// Appends one session to `block`. Once the block has [`BLOCK_BYTES`] or more, the caller must begin another
 /// block.
 #[deny(clippy::wildcard_enum_match_arm)]
-pub fn encode_session(id: SessionId, session: &Session, block: &mut Vec<u8>) {
+pub(crate) fn encode_session(id: SessionId, session: &Session, block: &mut Vec<u8>) {
     block.extend_from_slice(&id.to_le_bytes());
     block.extend_from_slice(&session.last_used.to_le_bytes());
     block.extend_from_slice(&session.lowest.to_le_bytes());

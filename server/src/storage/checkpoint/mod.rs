@@ -81,7 +81,7 @@
 //!   renamed, and then the directory is synced. If the file is not intact later, the disk has damaged it.
 //! - No content of a file is served before the complete file has been checked.
 //! - Before a checkpoint becomes the only one, it is read from the device, and not from the page cache.
-//! - A node sends a checkpoint to another replica as the file's own bytes ([`Outgoing`]). The receiver stores
+//! - A node sends a checkpoint to another replica as the file's own bytes (`Outgoing`). The receiver stores
 //!   them in a file with the suffix `.part` ([`part`]). This file gets the final name once it is complete and
 //!   has been checked.
 //!
@@ -113,19 +113,21 @@ use crate::storage::disk::{self, Disk, is_shortage};
 pub(crate) use beginning::read_below;
 pub(crate) use block::next_block;
 pub use block::{Block, Item};
-pub use format::{BLOCK_BYTES, BlockProblem, encode_record, encode_session};
+pub use format::{BLOCK_BYTES, BlockProblem, encode_record};
 pub(crate) use format::{RECORD_OVERHEAD_BYTES, expected_bytes};
 pub(crate) use origin::copy_to_index;
-pub use outgoing::Outgoing;
-pub use reader::{Damage, Loaded, Skipped, load_newest, remove_skipped, verify};
+pub(crate) use outgoing::Outgoing;
+pub use reader::{Damage, Skipped, verify};
+pub(crate) use reader::{Loaded, load_newest, remove_skipped};
 pub(crate) use reader::{read_cluster, read_intact, read_terms, verify_file, verify_on_device};
 pub(crate) use thread::CancelledCheckpoint;
-pub use thread::{BlockPace, CheckpointEvent, CheckpointThread, DEFAULT_BYTES_PER_SECOND};
+pub use thread::{BlockPace, CheckpointEvent};
+pub(crate) use thread::{CheckpointThread, DEFAULT_BYTES_PER_SECOND};
 pub use writer::CheckpointWriter;
 
 /// The cluster id in a checkpoint that was restored from a backup. Such a checkpoint is written before the
 /// new cluster has an id.
-pub const NO_CLUSTER: ClusterId = ClusterId([0; 16]);
+pub(crate) const NO_CLUSTER: ClusterId = ClusterId([0; 16]);
 
 /// The cluster whose checkpoints a directory may contain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -133,7 +135,7 @@ pub struct Owner {
     /// The cluster's id; `None` if it is not known yet.
     pub cluster: Option<ClusterId>,
     /// The restored checkpoint with which the cluster began, if any. Only this checkpoint may contain the id
-    /// [`NO_CLUSTER`].
+    /// `NO_CLUSTER`.
     pub origin: Option<Origin>,
 }
 
@@ -158,7 +160,7 @@ impl Owner {
 }
 
 /// The number of checkpoints to keep. The older one is used if the newest turns out to be damaged.
-pub const KEPT: usize = 2;
+pub(crate) const KEPT: usize = 2;
 
 const SUFFIX: &str = ".ckpt";
 const TEMPORARY_SUFFIX: &str = ".tmp";
@@ -286,7 +288,7 @@ pub enum CheckpointError {
 
 impl CheckpointError {
     /// Whether space, file descriptors or memory ran out. A later attempt may succeed.
-    pub fn is_no_room(&self) -> bool {
+    pub(crate) fn is_no_room(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_shortage(source))
     }
 
@@ -371,7 +373,11 @@ fn parts(disk: &dyn Disk, directory: &Path) -> Result<Vec<Index>, CheckpointErro
 ///
 /// Panics if `keep` is 0. One checkpoint must remain, because the log may no longer have the entries that the
 /// checkpoint contains.
-pub fn remove_older(disk: &dyn Disk, directory: &Path, keep: usize) -> Result<Vec<Index>, CheckpointError> {
+pub(crate) fn remove_older(
+    disk: &dyn Disk,
+    directory: &Path,
+    keep: usize,
+) -> Result<Vec<Index>, CheckpointError> {
     assert!(keep > 0, "the last checkpoint is never removed");
     let mut indexes = list(disk, directory)?;
     if let Some(newest) = indexes.last() {
@@ -383,7 +389,7 @@ pub fn remove_older(disk: &dyn Disk, directory: &Path, keep: usize) -> Result<Ve
 }
 
 /// Durably removes the checkpoints whose last entry is before `index`.
-pub fn remove_before(disk: &dyn Disk, directory: &Path, index: Index) -> Result<(), CheckpointError> {
+pub(crate) fn remove_before(disk: &dyn Disk, directory: &Path, index: Index) -> Result<(), CheckpointError> {
     let mut indexes = list(disk, directory)?;
     indexes.retain(|older| *older < index);
     remove(disk, directory, &indexes)

@@ -14,7 +14,7 @@ use super::{CheckpointError, Damage, list, path};
 
 /// An open checkpoint file that is being sent to another replica. The file may be removed meanwhile, but its
 /// disk space becomes free only when it is closed.
-pub struct Outgoing {
+pub(crate) struct Outgoing {
     file: Arc<dyn DiskFile>,
     /// The index of the last entry in the checkpoint.
     pub index: Index,
@@ -32,7 +32,7 @@ impl Outgoing {
     /// Opens the newest readable checkpoint whose last entry is `at_least` or later; `None` if there is none.
     /// If `verify` is false, only the header and the footer are checked, because the receiver checks the
     /// complete file anyway.
-    pub fn open_newest(
+    pub(crate) fn open_newest(
         disk: &dyn Disk,
         directory: &Path,
         at_least: Index,
@@ -65,7 +65,7 @@ impl Outgoing {
     }
 
     /// Reads up to `bytes_max` bytes from `offset` on. The result is empty at the end of the file.
-    pub fn read(&self, offset: u64, bytes_max: usize) -> io::Result<Bytes> {
+    pub(crate) fn read(&self, offset: u64, bytes_max: usize) -> io::Result<Bytes> {
         let mut bytes = vec![0; bytes_max];
         let read = self.file.read_at(&mut bytes, offset)?;
         bytes.truncate(read);

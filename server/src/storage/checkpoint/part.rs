@@ -5,7 +5,7 @@
 //! the leader sends the same checkpoint. The final check finds any damage. There is at most one such file at
 //! a time.
 //!
-//! When a received checkpoint is [installed](install), all older ones are removed. They are useless then,
+//! When a received checkpoint is installed, all older ones are removed. They are useless then,
 //! because the node's log lacks the entries between them and the received checkpoint.
 
 use std::path::{Path, PathBuf};
@@ -169,7 +169,7 @@ fn check(
 
 /// Gives the received checkpoint its final name, and removes all older checkpoints. Both changes are durable
 /// when this returns. The caller must have checked the complete file before.
-pub fn install(disk: &dyn Disk, directory: &Path, index: Index) -> Result<(), CheckpointError> {
+pub(crate) fn install(disk: &dyn Disk, directory: &Path, index: Index) -> Result<(), CheckpointError> {
     let (part, path) = (part_path(directory, index), path(directory, index));
     disk.rename(&part, &path).map_err(failed("rename", &part))?;
     if !is_on(Mutant::CheckpointNameNotSynced) {
@@ -181,7 +181,7 @@ pub fn install(disk: &dyn Disk, directory: &Path, index: Index) -> Result<(), Ch
 /// [Installs](install) a partly received checkpoint if its file is complete and intact, and newer than all
 /// checkpoints of this node. Returns its index if it was installed. An incomplete file remains, because its
 /// transfer may continue. A file that cannot be opened is removed, because the leader can send it again.
-pub fn install_if_intact(
+pub(crate) fn install_if_intact(
     disk: &dyn Disk,
     directory: &Path,
     owner: Owner,

@@ -22,13 +22,11 @@ use super::{
 
 /// The newest intact checkpoint.
 #[derive(Debug)]
-pub struct Loaded<T> {
+pub(crate) struct Loaded<T> {
     /// What was built from the sessions and records.
     pub state: T,
     /// The checkpoint's last entry, cluster, terms, members and configuration.
     pub header: CheckpointHeader,
-    /// The checkpoint's size and hash.
-    pub info: CheckpointInfo,
     /// Damaged checkpoints that are newer than the loaded one, newest first. If the log has all entries after
     /// the loaded checkpoint, the caller removes the damaged ones with [`remove_skipped`], and continues.
     pub skipped: Vec<Skipped>,
@@ -99,7 +97,7 @@ pub enum Damage {
 ///
 /// `owner` describes the expected cluster, as far as it is known. This returns an error if it finds a
 /// checkpoint of another cluster or of another program version, because the operator must act.
-pub fn load_newest<T: Default>(
+pub(crate) fn load_newest<T: Default>(
     disk: &dyn Disk,
     directory: &Path,
     owner: Owner,
@@ -121,7 +119,7 @@ pub fn load_newest<T: Default>(
                 // page cache. The name must be durable before the caller removes older checkpoints, or log
                 // entries that this checkpoint contains.
                 disk.sync_directory(directory).map_err(sync_failed(directory))?;
-                return Ok(Some(Loaded { state, header, info, skipped }));
+                return Ok(Some(Loaded { state, header, skipped }));
             }
             Err(Damage::Version(version)) => {
                 return Err(CheckpointError::OtherVersion { path, version, supported: VERSION });
@@ -211,7 +209,11 @@ pub(crate) fn read_intact(
 /// Removes the damaged checkpoints that [`load_newest`] has skipped, so that they do not count towards
 /// [`KEPT`](super::KEPT). A read error may be temporary. So an unreadable file is read twice more, and is
 /// removed only if the disk fails both times.
-pub fn remove_skipped(disk: &dyn Disk, directory: &Path, skipped: &[Skipped]) -> Result<(), CheckpointError> {
+pub(crate) fn remove_skipped(
+    disk: &dyn Disk,
+    directory: &Path,
+    skipped: &[Skipped],
+) -> Result<(), CheckpointError> {
     let is_lost = |skipped: &&Skipped| match skipped.why {
         Damage::Unreadable(_) => (0..2).all(|_| has_bad_sector(disk, skipped)),
         _ => true,

@@ -13,6 +13,7 @@ use quorate_protocol::extension;
 use quorate_protocol::extension::WriteResult;
 use quorate_protocol::{ConfiguredMember, Incarnation, MemberRole, NodeId, SessionId, limits};
 
+use super::format::encode_session;
 use super::*;
 use crate::storage::directory::trace_disk::TraceDisk;
 use crate::storage::disk::RealDisk;
@@ -102,9 +103,9 @@ fn load(directory: &Path) -> Result<Option<(Loaded<()>, State)>, CheckpointError
             }
         },
     )?;
-    let Some(Loaded { state: (state, found), header, info, skipped }) = loaded else { return Ok(None) };
+    let Some(Loaded { state: (state, found), header, skipped }) = loaded else { return Ok(None) };
     assert_eq!(found, sessions());
-    Ok(Some((Loaded { state: (), header, info, skipped }, state)))
+    Ok(Some((Loaded { state: (), header, skipped }, state)))
 }
 
 fn of(cluster: Option<ClusterId>) -> Owner {
@@ -124,7 +125,7 @@ fn what_is_written_is_loaded() {
     assert_eq!(info.bytes, fs::metadata(path(directory.path(), 10)).unwrap().len());
 
     let (loaded, read) = load(directory.path()).unwrap().unwrap();
-    assert_eq!((loaded.header, loaded.info), (header(10), info));
+    assert_eq!(loaded.header, header(10));
     assert!(loaded.skipped.is_empty());
     assert_eq!(read, state);
 }
@@ -420,8 +421,7 @@ fn a_checkpoint_of_no_cluster_is_taken_only_as_the_origin_of_its_directory() {
     let origin = writer.finish().unwrap().origin();
     let load = |owner| load_newest(&RealDisk, directory.path(), owner, |_, (): &mut ()| {});
     for cluster in [None, Some(CLUSTER)] {
-        let loaded = load(Owner { cluster, origin: Some(origin) }).unwrap().unwrap();
-        assert_eq!(loaded.info.origin(), origin);
+        assert!(load(Owner { cluster, origin: Some(origin) }).unwrap().is_some());
         let others = [Origin { index: 21, ..origin }, Origin { hash: [0; 32], ..origin }].map(Some);
         for other in [None].into_iter().chain(others) {
             let error = load(Owner { cluster, origin: other }).unwrap_err();

@@ -27,7 +27,7 @@ use super::{
 };
 
 /// The default rate at which a checkpoint is written, in bytes per second.
-pub const DEFAULT_BYTES_PER_SECOND: u64 = 16 << 20;
+pub(crate) const DEFAULT_BYTES_PER_SECOND: u64 = 16 << 20;
 
 /// The thread wants another block while fewer than this many wait to be written.
 const BLOCKS_WAITING_MAX: usize = 2;
@@ -47,7 +47,7 @@ pub enum BlockPace {
 /// An event that the checkpoint thread reports.
 #[derive(Debug)]
 pub enum CheckpointEvent {
-    /// The queue may have room for another block. Check [`CheckpointThread::wants_block`] first.
+    /// The queue may have room for another block. Check `CheckpointThread::wants_block` first.
     WantsBlock,
     /// The checkpoint is complete and durable. All other checkpoints except the previous one have been
     /// removed. This is the thread's last event.
@@ -62,7 +62,7 @@ pub enum CheckpointEvent {
 /// cancelled, and its temporary file is removed. The drop waits for the current disk operation, but not for
 /// the rate limit. If all blocks are already written, it waits until the checkpoint is finished. No event is
 /// reported after the drop.
-pub struct CheckpointThread {
+pub(crate) struct CheckpointThread {
     shared: Arc<Shared>,
     handle: Option<JoinHandle<()>>,
 }
@@ -101,7 +101,7 @@ impl Drop for EndNotifier<'_> {
 impl CheckpointThread {
     /// Starts the checkpoint thread. It writes limited blocks at `bytes_per_second`, or at once if that is 0.
     /// The thread calls `on_event`, which must not block.
-    pub fn start(
+    pub(crate) fn start(
         disk: Arc<dyn Disk>,
         directory: PathBuf,
         header: CheckpointHeader,
@@ -117,7 +117,7 @@ impl CheckpointThread {
     }
 
     /// Whether the queue has room, so that [`block`](Self::block) may be called now.
-    pub fn wants_block(&self) -> bool {
+    pub(crate) fn wants_block(&self) -> bool {
         self.shared.lock().wants_block()
     }
 
@@ -128,7 +128,7 @@ impl CheckpointThread {
     ///
     /// Panics after [`complete`](Self::complete), or if the queue is full and the block is limited. Check
     /// [`wants_block`](Self::wants_block) first.
-    pub fn block(&self, block: Block, pace: BlockPace) {
+    pub(crate) fn block(&self, block: Block, pace: BlockPace) {
         let mut queue = self.shared.lock();
         if queue.ended {
             return;
@@ -141,7 +141,7 @@ impl CheckpointThread {
 
     /// Tells the thread that no more blocks follow. The thread then writes the remaining blocks and finishes
     /// the checkpoint.
-    pub fn complete(&self) {
+    pub(crate) fn complete(&self) {
         self.shared.lock().complete = true;
         self.shared.changed.notify_one();
     }
@@ -168,7 +168,7 @@ impl CheckpointThread {
     /// Cancels the checkpoint, and waits at most `patience` for the thread to end. Returns false if the
     /// thread is still running, because the disk does not respond. This process must then not use the
     /// directory again, because the thread may still write to it.
-    pub fn give_up(mut self, patience: Duration) -> bool {
+    pub(crate) fn give_up(mut self, patience: Duration) -> bool {
         self.shared.end();
         let has_left = self.shared.wait_left(patience);
         if !has_left {

@@ -77,7 +77,7 @@ pub(crate) fn check(disk: &dyn Disk, directory: &Path, boot: Option<BootId>) -> 
 }
 
 /// Durably notes that a node runs, and during which boot of the machine. If the machine restarts before
-/// [`end_run`], the directory is refused at the next start.
+/// `end_run`, the directory is refused at the next start.
 pub fn begin_run(disk: &dyn Disk, directory: &Path, boot: Option<BootId>) -> Result<(), DirectoryError> {
     if read(disk, directory)? != Some(boot) {
         return replace_file(disk, directory, [BOOT_TEMPORARY, BOOT], &encode(boot));
@@ -86,7 +86,7 @@ pub fn begin_run(disk: &dyn Disk, directory: &Path, boot: Option<BootId>) -> Res
 }
 
 /// Durably notes that the node has stopped and that everything it wrote is synced.
-pub fn end_run(disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
+pub(crate) fn end_run(disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
     let path = directory.join(BOOT);
     match disk.rename(&path, &directory.join(BOOT_TEMPORARY)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed("rename", &path)(error)),

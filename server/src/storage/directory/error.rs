@@ -180,7 +180,7 @@ pub enum DirectoryErrorKind {
 
 impl DirectoryErrorKind {
     /// The exit code with which the program ends after an error of this kind.
-    pub fn exit_code(self) -> u8 {
+    pub(crate) fn exit_code(self) -> u8 {
         match self {
             Self::NotForUs => 3,
             Self::Damaged => 4,

@@ -111,7 +111,7 @@ pub struct Identity {
 }
 
 /// Creates the random number that identifies a new data directory.
-pub fn random_incarnation() -> io::Result<Incarnation> {
+pub(crate) fn random_incarnation() -> io::Result<Incarnation> {
     let mut bytes = [0; 8];
     getrandom::fill(&mut bytes).map_err(io::Error::other)?;
     Ok(Incarnation(u64::from_le_bytes(bytes)))
@@ -123,7 +123,7 @@ pub fn random_incarnation() -> io::Result<Incarnation> {
 ///
 /// An empty directory gets a new identity, with the random number `fresh` as its incarnation. The
 /// caller must hold the directory's lock.
-pub fn open_or_create(
+pub(crate) fn open_or_create(
     disk: &dyn Disk,
     directory: &Path,
     settings: &DirectorySettings,
@@ -219,7 +219,7 @@ impl Identity {
     }
 
     /// The replicas that formed the cluster; empty until all of them have connected to each other.
-    pub fn founders(&self) -> Vec<Member> {
+    pub(crate) fn founders(&self) -> Vec<Member> {
         self.members
             .iter()
             .map(|(node, incarnation)| Member { node: *node, incarnation: *incarnation })
@@ -234,7 +234,7 @@ impl Identity {
 
     /// The voting members at the beginning of the log: the replicas that formed the cluster. Log entries may
     /// change them later.
-    pub fn membership(&self) -> Membership {
+    pub(crate) fn membership(&self) -> Membership {
         Membership::new(self.founders())
     }
 

@@ -105,7 +105,7 @@ pub(crate) fn load_joined(
 /// identity already, nothing changes.
 ///
 /// The caller must not hold the directory's lock, because this function takes it while it works.
-pub fn create_joined(
+pub(crate) fn create_joined(
     disk: &dyn Disk,
     directory: &Path,
     cluster: &str,

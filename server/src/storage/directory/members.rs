@@ -51,7 +51,7 @@
 
 use std::path::Path;
 
-use quorate_protocol::{Configuration, Index, limits, parse};
+use quorate_protocol::{limits, parse};
 use serde::Serialize;
 
 use crate::replica::{Membership, UNCOMMITTED_CHANGES_MAX};
@@ -139,16 +139,6 @@ pub(crate) fn store_members(
         }
     }
     Ok(())
-}
-
-/// The newest configuration in the files `members` and `members-b`, whether it is committed or not. A new
-/// node that [joins](super::create_joined) a cluster finds the addresses of the members here until it has
-/// received the log. `None` if no configuration is stored.
-pub fn load_configuration(
-    disk: &dyn Disk,
-    directory: &Path,
-) -> Result<Option<Configuration>, DirectoryError> {
-    Ok(load_members(disk, directory)?.and_then(|members| members.configuration_at(Index::MAX)))
 }
 
 /// Encodes the members, and returns the format version and the payload.

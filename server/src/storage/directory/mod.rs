@@ -67,10 +67,12 @@ use quorate_protocol::{Durability, Incarnation};
 use crate::storage::checkpoint;
 use crate::storage::disk::Disk;
 
-pub use boot::{BootId, begin_run, end_run};
+pub(crate) use boot::end_run;
+pub use boot::{BootId, begin_run};
 pub use error::{DirectoryError, DirectoryErrorKind};
-pub use identity::{DirectorySettings, Identity, open_or_create, random_incarnation};
-pub use joined::create_joined;
+pub use identity::{DirectorySettings, Identity};
+pub(crate) use identity::{open_or_create, random_incarnation};
+pub(crate) use joined::create_joined;
 pub(crate) use joined::{JoinedCluster, load_joined};
 pub use lock::DirectoryLock;
 pub use marks::Mark;
@@ -83,7 +85,6 @@ pub(crate) use contact::{CONTACT_INTERVAL, ContactFile, time_behind};
 pub(crate) use error::failed;
 pub(crate) use held::{forget_held, load_held, remove_damaged, set_log_aside, store_held};
 pub(crate) use lock::{LockLocation, SharedLock};
-pub use members::load_configuration;
 pub(crate) use members::{load_members, store_members};
 pub(crate) use recovered::{load_predecessors, store_predecessors};
 pub(crate) use replacement::{Replacement, finish_replacement, old_number};
@@ -223,9 +224,9 @@ impl DataDirectory {
         if identity.durability == Durability::Os {
             boot::check(disk, path, boot)?;
         }
-        identity::raise_version(disk, path)?;
         held::remove_leftovers(disk, path)?;
         held::keep_room(disk, path)?;
+        identity::raise_version(disk, path)?;
         for part in [LOG, CHECKPOINT].map(|name| path.join(name)) {
             disk.create_directory(&part).map_err(failed("create", &part))?;
         }

@@ -130,7 +130,7 @@ impl VoteFile {
     }
 
     /// The first of the consecutive terms up to [`led`](Self::led) that this node has led; 0 for none.
-    pub fn led_since(&self) -> Term {
+    pub(crate) fn led_since(&self) -> Term {
         if self.led_since == 0 { self.led } else { self.led_since }
     }
 

@@ -124,7 +124,7 @@ impl LogError {
     }
 
     /// Whether space or file descriptors ran out, so that the caller may repeat the operation.
-    pub fn is_no_room(&self) -> bool {
+    pub(crate) fn is_no_room(&self) -> bool {
         matches!(self, Self::NoRoom { .. })
     }
 

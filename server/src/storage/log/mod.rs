@@ -20,8 +20,8 @@
 //! - `newest`: a file that names the newest segment, so that recovery notices if that segment is missing.
 //! - `spare`: keeps the files of old segments for new ones.
 //! - `roll`, `size`: begin new segments. `removal`, `background`: remove old ones.
-//! - [`LogWorker`]: executes queued commands, and writes several appends as one batch (group commit).
-//!   [`LogThread`]: runs the worker in its own thread.
+//! - `LogWorker`: executes queued commands, and writes several appends as one batch (group commit).
+//!   `LogThread`: runs the worker in its own thread.
 //!
 //! # On disk
 //!
@@ -186,7 +186,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quorate_protocol::{Durability, Index, Term};
+use quorate_protocol::{Durability, Index};
 
 pub use crate::replica::disk_work::{Durable, LogCommand};
 pub(crate) use crate::storage::directory::log_names::segment_first;
@@ -198,8 +198,11 @@ pub(crate) use recovery::recover;
 pub use scan::TornTail;
 pub(crate) use size::LogQuota;
 pub(crate) use survey::Survey;
-pub use thread::{LogThread, LogThreadSettings, Stopped};
-pub use worker::{LogCounters, LogEvent, LogWorker};
+pub use thread::Stopped;
+pub(crate) use thread::{LogThread, LogThreadSettings};
+#[cfg(test)]
+pub(crate) use worker::LogWorker;
+pub use worker::{LogCounters, LogEvent};
 
 use crate::storage::directory::log_names::{ROLL_FILE_NAME, segment_name};
 use crate::storage::disk::{Disk, DiskFile};
@@ -215,16 +218,16 @@ use zero_fill::ZeroFill;
 pub const SEGMENT_BYTES: u64 = 64 << 20;
 
 /// The minimum size of a segment in bytes; smaller settings are raised to it.
-pub const SEGMENT_BYTES_MIN: u64 = 16 << 10;
+pub(crate) const SEGMENT_BYTES_MIN: u64 = 16 << 10;
 
 /// The maximum size of a segment in bytes; larger settings are lowered to it. The limit exists because a
 /// backup holds each segment in memory as a whole.
-pub const SEGMENT_BYTES_MAX: u64 = 1 << 30;
+pub(crate) const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
 const _: () = assert!(SEGMENT_BYTES_MAX <= bad_sector::FILE_BYTES_MAX as u64);
 
 /// The maximum size of the entries in one batch, in bytes.
-pub const BATCH_BYTES_MAX: usize = 16 << 20;
+pub(crate) const BATCH_BYTES_MAX: usize = 16 << 20;
 
 /// How long the verification of old segments leaves the disk to a node that has just started.
 const VERIFICATION_DELAY: Duration = Duration::from_secs(5);
@@ -232,7 +235,7 @@ const VERIFICATION_DELAY: Duration = Duration::from_secs(5);
 /// The settings of a log.
 #[derive(Clone, Copy, Debug)]
 pub struct LogSettings {
-    /// The size of a segment in bytes, from [`SEGMENT_BYTES_MIN`] to [`SEGMENT_BYTES_MAX`]. The first segments
+    /// The size of a segment in bytes, from `SEGMENT_BYTES_MIN` to `SEGMENT_BYTES_MAX`. The first segments
     /// of a log are smaller.
     pub segment_bytes: u64,
     /// Whether an append waits until the disk has the entries.
@@ -260,16 +263,6 @@ impl Default for LogSettings {
             salt_seed: None,
         }
     }
-}
-
-/// The term and index of an entry. Raft compares the last positions of two logs by term first, then by index
-/// (R8).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub struct Position {
-    /// The entry's term.
-    pub term: Term,
-    /// The entry's index.
-    pub index: Index,
 }
 
 /// The segment that is being written.
@@ -390,7 +383,7 @@ impl Log {
 
     /// Whether more entries are durable than the last batch records. A call of [`mark`](Self::mark) then
     /// writes a batch that records them.
-    pub fn needs_mark(&self) -> bool {
+    pub(crate) fn needs_mark(&self) -> bool {
         !self.is_stopped && (self.durable > self.recorded_mark || self.has_unrecorded_commit)
     }
 

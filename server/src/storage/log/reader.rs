@@ -87,7 +87,12 @@ impl LogReader {
     /// Reads complete entries as [`read`](Self::read) does, but none after `through`. The files are read
     /// without a lock. So the caller must ensure that the entries up to `through` are not truncated
     /// meanwhile.
-    pub fn read_through(&self, from: Index, through: Index, bytes_max: usize) -> Result<Bytes, ReadError> {
+    pub(crate) fn read_through(
+        &self,
+        from: Index,
+        through: Index,
+        bytes_max: usize,
+    ) -> Result<Bytes, ReadError> {
         // The table has no positions for a segment that the start has left unread.
         self.verify_from(from)?;
         let mut range = self.find(from)?;
@@ -118,7 +123,7 @@ impl LogReader {
 
     /// The total size in bytes of the segments that contain only entries before `index`, not counting the
     /// newest segment.
-    pub fn bytes_below(&self, index: Index) -> u64 {
+    pub(crate) fn bytes_below(&self, index: Index) -> u64 {
         let segments = self.shared.lock();
         segments.list.iter().take(segments.count_below(index)).map(|segment| segment.bytes).sum()
     }
@@ -132,7 +137,7 @@ impl LogReader {
 
     /// The first index that the log can keep if the segments before `index` may use at most `bytes_max`
     /// bytes. The result is the first entry of a segment, or `index`.
-    pub fn first_within(&self, index: Index, bytes_max: u64) -> Index {
+    pub(crate) fn first_within(&self, index: Index, bytes_max: u64) -> Index {
         self.first_within_size(index, bytes_max, |segment| segment.bytes)
     }
 

@@ -32,7 +32,7 @@ const COMMIT_CHECK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The settings of the log thread.
 #[derive(Clone, Copy, Debug)]
-pub struct LogThreadSettings {
+pub(crate) struct LogThreadSettings {
     /// The idle time after which the thread records in the log that the last batch is durable. This helps
     /// recovery to tell a damaged batch from a torn one.
     pub mark_after: Duration,
@@ -47,7 +47,7 @@ impl Default for LogThreadSettings {
 }
 
 /// A handle to the running log thread. Dropping the handle stops the thread.
-pub struct LogThread {
+pub(crate) struct LogThread {
     queue: Arc<Queue>,
     counters: Arc<LogCounters>,
     thread: Option<JoinHandle<()>>,
@@ -56,7 +56,7 @@ pub struct LogThread {
 impl LogThread {
     /// Starts the log thread, and a second thread for old segments. The log thread calls
     /// `report` once per event, in the order of the commands. `report` must not block.
-    pub fn start(
+    pub(crate) fn start(
         mut log: Log,
         settings: LogThreadSettings,
         report: impl Fn(LogEvent) + Send + 'static,
@@ -82,14 +82,14 @@ impl LogThread {
         Ok(Self { queue, counters, thread: Some(thread.map_err(spawn_error)?) })
     }
 
-    /// Queues a command for the log thread, and returns at once. The queue has no limit, so the caller must
-    /// limit the number of entries that are not durable yet. After [`LogEvent::Failed`], commands are
-    /// discarded.
-    pub fn submit(&self, command: LogCommand) {
+    #[cfg(test)]
+    pub(crate) fn submit(&self, command: LogCommand) {
         self.submit_all([command]);
     }
 
-    /// Queues several commands together, so that the log thread does not begin before it has all of them.
+    /// Queues commands together, so that the log thread does not begin before it has all of them, and returns
+    /// at once. The queue has no limit, so the caller must limit the number of entries that are not durable
+    /// yet. After [`LogEvent::Failed`], commands are discarded.
     pub(crate) fn submit_all(&self, commands: impl IntoIterator<Item = LogCommand>) {
         let mut state = self.queue.lock();
         if state.is_stopping {
@@ -109,13 +109,13 @@ impl LogThread {
     }
 
     /// The log's counters.
-    pub fn counters(&self) -> &Arc<LogCounters> {
+    pub(crate) fn counters(&self) -> &Arc<LogCounters> {
         &self.counters
     }
 
     /// Executes all queued commands, makes everything durable, and ends the log thread. Waits at most
     /// `timeout` for the end.
-    pub fn stop(&mut self, timeout: Duration) -> Stopped {
+    pub(crate) fn stop(&mut self, timeout: Duration) -> Stopped {
         let mut state = self.queue.lock();
         state.is_stopping = true;
         self.queue.work_available.notify_one();
@@ -145,7 +145,7 @@ impl LogThread {
 
     /// Stops waiting for the thread, because its disk operation may never end. This process must then not use
     /// the directory again.
-    pub fn abandon(&mut self) {
+    pub(crate) fn abandon(&mut self) {
         drop(self.thread.take());
     }
 }

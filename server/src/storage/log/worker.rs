@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_protocol::Index;
 
-use super::{Durable, Log, LogCommand, LogError, LogReader};
+use super::{Durable, Log, LogCommand, LogError};
 
 /// An event that the log reports.
 #[derive(Debug)]
@@ -75,7 +75,7 @@ impl LogCounters {
     }
 
     /// Whether the log uses the disk now. If the disk hangs, this stays true.
-    pub fn is_working(&self) -> bool {
+    pub(crate) fn is_working(&self) -> bool {
         self.is_working.load(Ordering::Relaxed)
     }
 
@@ -106,7 +106,7 @@ enum Resource {
 }
 
 /// A log and its queue of commands.
-pub struct LogWorker {
+pub(crate) struct LogWorker {
     log: Log,
     /// The maximum size of a batch's entries in bytes. A single append may be larger.
     batch_bytes_max: usize,
@@ -131,7 +131,7 @@ pub struct LogWorker {
 impl LogWorker {
     /// Creates a worker for an open log. The entries of a batch have at most `batch_bytes_max` bytes, unless
     /// a single append is larger.
-    pub fn new(log: Log, batch_bytes_max: usize) -> Self {
+    pub(crate) fn new(log: Log, batch_bytes_max: usize) -> Self {
         Self {
             // If there was no space, recovery could not record that all entries are durable. The worker then
             // does this.
@@ -150,7 +150,7 @@ impl LogWorker {
     }
 
     /// Adds a command to the queue. `at` is the time at which it was submitted.
-    pub fn push(&mut self, at: Instant, command: LogCommand) {
+    pub(crate) fn push(&mut self, at: Instant, command: LogCommand) {
         match command {
             // A drop bypasses the queue, because the command at the front may be waiting for the space that it frees.
             LogCommand::DropBefore(index) => {
@@ -170,7 +170,7 @@ impl LogWorker {
 
     /// Does the next task and returns its event. Returns `None` if there is nothing to do, or if there is
     /// still no space. `clock` returns the current time, to measure how long writes take.
-    pub fn step(&mut self, clock: impl Fn() -> Instant) -> Result<Option<LogEvent>, LogError> {
+    pub(crate) fn step(&mut self, clock: impl Fn() -> Instant) -> Result<Option<LogEvent>, LogError> {
         if let Some(event) = self.deferred_event.take() {
             return Ok(Some(event));
         }
@@ -285,13 +285,13 @@ impl LogWorker {
 
     /// Makes all written entries durable before the log is closed. Commands that wait for space are not
     /// executed.
-    pub fn finish(&mut self) -> Result<(), LogError> {
+    pub(crate) fn finish(&mut self) -> Result<(), LogError> {
         // A blocked write may have left a part of its batch, which a mark must not overwrite.
         if self.is_blocked() { self.log.sync() } else { self.log.finish() }
     }
 
     /// Whether the next command is waiting for space.
-    pub fn is_blocked(&self) -> bool {
+    pub(crate) fn is_blocked(&self) -> bool {
         self.missing_resource.is_some()
     }
 
@@ -313,7 +313,7 @@ impl LogWorker {
 
     /// Whether more entries are durable than the log records.
     /// [`request_durable_mark`](Self::request_durable_mark) lets the next step record them.
-    pub fn needs_mark(&self) -> bool {
+    pub(crate) fn needs_mark(&self) -> bool {
         !self.is_blocked() && self.log.needs_mark()
     }
 
@@ -323,18 +323,19 @@ impl LogWorker {
     }
 
     /// Lets the next step record in the log which entries are durable.
-    pub fn request_durable_mark(&mut self) {
+    pub(crate) fn request_durable_mark(&mut self) {
         self.log.adopt_noted_commit();
         self.is_mark_pending = true;
     }
 
     /// Returns a reader that any thread can use.
-    pub fn reader(&self) -> LogReader {
+    #[cfg(test)]
+    pub(crate) fn reader(&self) -> super::LogReader {
         self.log.reader()
     }
 
     /// The log's counters.
-    pub fn counters(&self) -> &Arc<LogCounters> {
+    pub(crate) fn counters(&self) -> &Arc<LogCounters> {
         &self.counters
     }
 

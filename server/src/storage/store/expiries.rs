@@ -12,12 +12,12 @@ use crate::support::mutant::{Mutant, is_on};
 
 impl Store {
     /// The number of keys that have an expiry.
-    pub fn expiring_keys(&self) -> u64 {
+    pub(crate) fn expiring_keys(&self) -> u64 {
         self.map.expiring() as u64
     }
 
     /// The number of keys that have expired since the store was created or loaded.
-    pub fn expired_keys(&self) -> u64 {
+    pub(crate) fn expired_keys(&self) -> u64 {
         self.expired
     }
 
@@ -28,7 +28,7 @@ impl Store {
 
     /// Whether the expiry of any key is before `now`.
     #[inline]
-    pub fn has_due(&self, now: Timestamp) -> bool {
+    pub(crate) fn has_due(&self, now: Timestamp) -> bool {
         self.map.earliest_expiry().is_some_and(|expiry| expiry < now)
     }
 

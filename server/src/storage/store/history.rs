@@ -45,7 +45,7 @@ const HAS_ATTRIBUTES: u32 = 1 << 31;
 
 /// The latest changes, oldest first.
 #[derive(Debug, Default)]
-pub struct History {
+pub(crate) struct History {
     chunks: VecDeque<Chunk>,
     /// The number of the first chunk. Chunks are numbered consecutively.
     first_number: u64,
@@ -84,7 +84,7 @@ impl History {
     /// The most bytes of changes that one entry may have, because a watch gets them in one message. Only a write that
     /// meets megabytes of due keys can have more, or one that renews values which have grown since the leader took it.
     /// Such an entry empties the history.
-    pub const ENTRY_BYTES_MAX: usize = limits::READ_BYTES_MAX;
+    pub(crate) const ENTRY_BYTES_MAX: usize = limits::READ_BYTES_MAX;
 
     /// Creates a history for the changes after entry `applied`, of up to `bytes_max` bytes; 0 disables it.
     pub(super) fn new(applied: Index, bytes_max: usize) -> Self {
@@ -103,17 +103,17 @@ impl History {
     }
 
     /// Whether the history is enabled.
-    pub fn is_kept(&self) -> bool {
+    pub(crate) fn is_kept(&self) -> bool {
         self.bytes_max > 0
     }
 
     /// The history contains all changes of entries after this one.
-    pub fn oldest(&self) -> Index {
+    pub(crate) fn oldest(&self) -> Index {
         self.oldest
     }
 
     /// The memory of the history in bytes.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.bytes as u64
     }
 
@@ -199,7 +199,7 @@ impl History {
 
     /// The position of the first change after entry `after`; `None` if the history has already removed some
     /// of the later changes.
-    pub fn seek(&self, after: Index) -> Option<Cursor> {
+    pub(crate) fn seek(&self, after: Index) -> Option<Cursor> {
         if after < self.oldest {
             return None;
         }
@@ -217,13 +217,13 @@ impl History {
     }
 
     /// Whether the history still has all changes after a cursor.
-    pub fn has(&self, cursor: Cursor) -> bool {
+    pub(crate) fn has(&self, cursor: Cursor) -> bool {
         cursor.chunk >= self.first_number
     }
 
     /// The next change after a cursor, and the cursor after that change; `None` if there is no further change
     /// yet.
-    pub fn read(&self, mut cursor: Cursor) -> Option<(Change<'_>, Cursor)> {
+    pub(crate) fn read(&self, mut cursor: Cursor) -> Option<(Change<'_>, Cursor)> {
         loop {
             let at = cursor.chunk.checked_sub(self.first_number)? as usize;
             let Chunk { bytes, used, .. } = self.chunks.get(at)?;

@@ -28,7 +28,7 @@ use super::stored::{ATTRIBUTES_BYTES, stored_bytes};
 /// The growth of a store that writes may cause: the number of new keys and sessions, and the bytes to
 /// allocate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Growth {
+pub(crate) struct Growth {
     keys: u64,
     sessions: u64,
     bytes: u64,
@@ -39,7 +39,7 @@ pub struct Growth {
 
 impl Growth {
     /// The growth that a new key with its value causes.
-    pub fn of(key: &[u8], value: &[u8]) -> Self {
+    pub(crate) fn of(key: &[u8], value: &[u8]) -> Self {
         Self::of_plain(key, value.len())
     }
 
@@ -67,7 +67,7 @@ impl Growth {
     }
 
     /// The growth that a new key causes if it has an expiry, and a value of this size.
-    pub fn of_expiring(key: &[u8], value_bytes: usize) -> Self {
+    pub(crate) fn of_expiring(key: &[u8], value_bytes: usize) -> Self {
         let bytes = record_bytes(key, value_bytes + ATTRIBUTES_BYTES) + EXPIRY_BYTES;
         Self { keys: 1, bytes, ..Self::default() }
     }
@@ -85,17 +85,17 @@ impl Growth {
     }
 
     /// The growth that a new session causes.
-    pub fn of_session() -> Self {
+    pub(crate) fn of_session() -> Self {
         Self { sessions: 1, bytes: SESSION_BYTES, ..Self::default() }
     }
 
     /// The growth that the result of a write in a session causes.
-    pub fn of_result() -> Self {
+    pub(crate) fn of_result() -> Self {
         Self { bytes: RESULT_BYTES_MAX, ..Self::default() }
     }
 
     /// Whether keys are added.
-    pub fn has_keys(&self) -> bool {
+    pub(crate) fn has_keys(&self) -> bool {
         self.keys > 0
     }
 
@@ -105,7 +105,7 @@ impl Growth {
     }
 
     /// The sum of two growths.
-    pub fn and(self, other: Self) -> Self {
+    pub(crate) fn and(self, other: Self) -> Self {
         Self {
             keys: self.keys + other.keys,
             sessions: self.sessions + other.sessions,
@@ -115,7 +115,7 @@ impl Growth {
     }
 
     /// This growth minus `part`, which must be contained in this growth.
-    pub fn without(self, part: Self) -> Self {
+    pub(crate) fn without(self, part: Self) -> Self {
         Self {
             keys: self.keys - part.keys,
             sessions: self.sessions - part.sessions,
@@ -132,7 +132,7 @@ impl Store {
     }
 
     /// The estimated memory of the store once it has grown by `growth`.
-    pub fn memory_bytes_with(&self, growth: Growth) -> u64 {
+    pub(crate) fn memory_bytes_with(&self, growth: Growth) -> u64 {
         let table = table_bytes((self.keys() + growth.keys).max(self.map.room() as u64));
         self.key_memory_bytes_with(growth) + table + growth.replacing_bytes + self.sessions.memory_bytes()
     }
@@ -140,7 +140,7 @@ impl Store {
     /// The estimated memory of the keys, their values and the results of sessions, once the store has grown
     /// by `growth`. It leaves out the free slots of the hash table, so one key adds little, and the free
     /// places in the queues of results. It also leaves out the sessions themselves, whose number is bounded.
-    pub fn data_memory_bytes_with(&self, growth: Growth) -> u64 {
+    pub(crate) fn data_memory_bytes_with(&self, growth: Growth) -> u64 {
         let results = self.session_results() * size_of::<Done>() as u64;
         let slots = (self.keys() + growth.keys) * SLOT_BYTES;
         self.key_memory_bytes_with(growth) + slots + results - growth.sessions * SESSION_BYTES

@@ -1,17 +1,17 @@
 //! The store in memory: every key with its value, revision and expiry, in order.
 //!
-//! Entries take effect in [`Store::apply_decoded`], in a running node as well as in recovery and in a restore.
+//! Entries take effect in `Store::apply_decoded`, in a running node as well as in recovery and in a restore.
 //! Applying is deterministic: the same entries give the same store and the same results on every replica. The
 //! module `mutation` says what each kind of write does.
 //!
 //! The module `map` holds each key once, in a compact record, and finds it by its hash, its order or its expiry.
 //!
-//! A checkpoint is written while more entries are applied ([`Store::begin_snapshot`]). A cursor walks through
+//! A checkpoint is written while more entries are applied (`Store::begin_snapshot`). A cursor walks through
 //! the keys in order, block by block. Before a write changes a key that the cursor has not reached, the store
 //! saves the key's old state. So the snapshot is the state at one index, costs nothing to begin, and needs
 //! memory only for keys that change meanwhile.
 //!
-//! The store also keeps the latest changes for clients that watch keys ([`History`]).
+//! The store also keeps the latest changes for clients that watch keys (`History`).
 //!
 //! # Invariants
 //!
@@ -54,9 +54,11 @@ use sessions::Sessions;
 use shard::SlotCopy;
 use snapshot::{Saved, Snapshot};
 
-pub use history::{Cursor, History};
-pub use map::{AHEAD, ExpiryKey};
-pub use memory::Growth;
+pub use history::Cursor;
+pub(crate) use history::History;
+pub(crate) use map::AHEAD;
+pub use map::ExpiryKey;
+pub(crate) use memory::Growth;
 pub use region::Region;
 pub use sessions::{Done, Session};
 pub use shard::Shard;
@@ -210,7 +212,7 @@ impl Store {
     /// Prefetches into the processor's caches the memory that these entries will change. Fetching it for a
     /// batch of up to [`AHEAD`] entries takes little longer than for one entry. Without prefetching, the
     /// processor would wait for memory at every entry.
-    pub fn look_ahead<'a>(&self, entries: impl Iterator<Item = &'a Decoded<'a>> + Clone) {
+    pub(crate) fn look_ahead<'a>(&self, entries: impl Iterator<Item = &'a Decoded<'a>> + Clone) {
         let (mut changes, mut history_bytes) = (SmallVec::<[_; AHEAD]>::new(), 0);
         for entry in entries {
             let Effect::Write { write, hashes, .. } = &entry.effect else { continue };
@@ -242,7 +244,7 @@ impl Store {
     /// # Panics
     ///
     /// Panics if the entry was applied before, because a compare-and-set could then give another result.
-    pub fn apply_decoded(&mut self, entry: &Decoded<'_>) -> Applied {
+    pub(crate) fn apply_decoded(&mut self, entry: &Decoded<'_>) -> Applied {
         let index = entry.index;
         self.is_extended |= entry.is_extension;
         match &entry.effect {
@@ -333,12 +335,12 @@ impl Store {
 
     /// Keeps a history of later changes, for clients that watch keys, in up to `bytes_max` bytes; 0 disables
     /// it. [`memory_bytes`](Self::memory_bytes) does not include the history, which has its own limit.
-    pub fn keep_history(&mut self, bytes_max: usize) {
+    pub(crate) fn keep_history(&mut self, bytes_max: usize) {
         self.history = History::new(self.applied, bytes_max);
     }
 
     /// The latest changes, for clients that watch keys.
-    pub fn history(&self) -> &History {
+    pub(crate) fn history(&self) -> &History {
         &self.history
     }
 
@@ -353,12 +355,12 @@ impl Store {
 
     /// The open sessions that no entry after `since` has used: at most `count_max`, those with the lowest
     /// ids. An entry with the returned list ends these sessions.
-    pub fn unused_sessions(&self, since: Index, count_max: usize) -> Vec<EndedSession> {
+    pub(crate) fn unused_sessions(&self, since: Index, count_max: usize) -> Vec<EndedSession> {
         self.sessions.unused(since, count_max)
     }
 
     /// Whether a session is open.
-    pub fn has_session(&self, id: SessionId) -> bool {
+    pub(crate) fn has_session(&self, id: SessionId) -> bool {
         self.sessions.has(id)
     }
 
@@ -373,13 +375,13 @@ impl Store {
     }
 
     /// Ends all sessions, because the store becomes part of another cluster.
-    pub fn end_sessions(&mut self) {
+    pub(crate) fn end_sessions(&mut self) {
         self.sessions.clear();
     }
 
     /// Removes all [users](user), because the store becomes part of another cluster, whose operators choose
     /// new ones.
-    pub fn remove_users(&mut self) {
+    pub(crate) fn remove_users(&mut self) {
         let keys: Vec<Key> = self.scan(&user::USERS_RANGE).map(|item| Key::from_slice(item.key)).collect();
         for key in keys.into_iter().chain([Key::from_slice(quorate_protocol::shard::USERS_VERSION_KEY)]) {
             let hash = self.map.hash(&key);
@@ -405,7 +407,7 @@ impl Store {
     }
 
     /// Like [`scan`](Self::scan), from the last key to the first.
-    pub fn scan_reverse<'a>(&'a self, range: &Range<'a>) -> impl Iterator<Item = Item<'a>> + use<'a> {
+    pub(crate) fn scan_reverse<'a>(&'a self, range: &Range<'a>) -> impl Iterator<Item = Item<'a>> + use<'a> {
         let (start, end) = match range.end {
             RangeEnd::Open => (range.start, None),
             RangeEnd::Before(end) => (range.start, Some(Key::from_slice(end))),
@@ -416,7 +418,7 @@ impl Store {
 
     /// The keys of a range without those that are [hidden](user::is_hidden). It seeks past these, as a region has
     /// two for each shared key.
-    pub fn scan_shown<'a>(
+    pub(crate) fn scan_shown<'a>(
         &'a self,
         range: &Range<'a>,
         reverse: bool,
@@ -442,7 +444,7 @@ impl Store {
 
     /// The last entry with a write to a [reserved](user::RESERVED) key; 0 if there was none since the store
     /// was created or loaded. These keys hold the users and their permissions, so the entry may have changed them.
-    pub fn reserved_written_at(&self) -> Index {
+    pub(crate) fn reserved_written_at(&self) -> Index {
         self.reserved
     }
 

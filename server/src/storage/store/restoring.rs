@@ -11,17 +11,17 @@ use super::{Applied, Decoded, Effect, Session, Store};
 
 impl Store {
     /// Allocates room for the keys of a checkpoint, before they are added to an empty store.
-    pub fn make_room(&mut self, keys: u64) {
+    pub(crate) fn make_room(&mut self, keys: u64) {
         self.map.begin_load(keys as usize);
     }
 
     /// Records that the checkpoint is of a store that [is extended](Self::is_extended).
-    pub fn restore_extended(&mut self) {
+    pub(crate) fn restore_extended(&mut self) {
         self.is_extended = true;
     }
 
     /// Adds a session from a checkpoint.
-    pub fn restore_session(&mut self, id: SessionId, session: Session) {
+    pub(crate) fn restore_session(&mut self, id: SessionId, session: Session) {
         self.sessions.put(id, session);
     }
 

@@ -119,7 +119,7 @@ pub struct EndedSnapshot(Option<Box<Snapshot>>, Option<sessions::Snapshot>);
 
 impl Store {
     /// Begins a snapshot of the current state. There is only one at a time: a running snapshot is discarded.
-    pub fn begin_snapshot(&mut self) {
+    pub(crate) fn begin_snapshot(&mut self) {
         let last = self.map.descending(None).next().map(|item| Key::from_slice(item.key));
         let (keys_left, bytes) = (self.map.len(), self.bytes());
         self.snapshot = Some(Snapshot { last, keys_left, bytes, ..Snapshot::default() }.into());
@@ -127,7 +127,7 @@ impl Store {
     }
 
     /// The estimated memory of the old states that the running snapshot has saved, in bytes.
-    pub fn saved_bytes(&self) -> u64 {
+    pub(crate) fn saved_bytes(&self) -> u64 {
         self.snapshot.as_deref().map_or(0, Snapshot::memory_bytes) + self.sessions.saved_bytes()
     }
 
@@ -138,13 +138,13 @@ impl Store {
     }
 
     /// Ends the running snapshot, if any, and returns the data that it held.
-    pub fn end_snapshot(&mut self) -> EndedSnapshot {
+    pub(crate) fn end_snapshot(&mut self) -> EndedSnapshot {
         EndedSnapshot(self.snapshot.take(), self.sessions.end_snapshot())
     }
 
     /// Passes the snapshot's next sessions to `take`, in the order of their ids, until it returns false or
     /// there are no more. Returns whether there are more.
-    pub fn read_snapshot_sessions(&mut self, take: impl FnMut(SessionId, &Session) -> bool) -> bool {
+    pub(crate) fn read_snapshot_sessions(&mut self, take: impl FnMut(SessionId, &Session) -> bool) -> bool {
         self.sessions.read_snapshot(take)
     }
 
@@ -154,7 +154,7 @@ impl Store {
     /// # Panics
     ///
     /// Panics if no snapshot is under way.
-    pub fn unfinished(&mut self) -> &mut Vec<u8> {
+    pub(crate) fn unfinished(&mut self) -> &mut Vec<u8> {
         &mut self.snapshot.as_mut().expect("a snapshot has begun").unfinished
     }
 
@@ -165,7 +165,7 @@ impl Store {
     /// # Panics
     ///
     /// Panics if no snapshot is under way.
-    pub fn read_snapshot(&mut self, mut record: impl FnMut(Item<'_>) -> bool) -> bool {
+    pub(crate) fn read_snapshot(&mut self, mut record: impl FnMut(Item<'_>) -> bool) -> bool {
         let snapshot = self.snapshot.as_mut().expect("a snapshot has begun");
         let passed_max = KEYS_PASSED_MAX + snapshot.came.take().unwrap_or(0);
         let cursor = snapshot.cursor.as_deref();

@@ -35,7 +35,7 @@ impl Mount {
     }
 
     /// Whether the mount has an option.
-    pub fn has_option(&self, option: &str) -> bool {
+    pub(crate) fn has_option(&self, option: &str) -> bool {
         self.options.split(',').any(|present| present == option)
     }
 

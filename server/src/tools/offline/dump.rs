@@ -25,7 +25,7 @@ use crate::storage::store::{Done, Session};
 
 /// Selects what is printed.
 #[derive(Clone, Debug)]
-pub struct DumpSettings {
+pub(crate) struct DumpSettings {
     /// The range of log entries to print.
     pub entries: RangeInclusive<Index>,
     /// Whether to print segments, batches and truncated entries, too.
@@ -38,7 +38,7 @@ pub struct DumpSettings {
 }
 
 /// Prints the log or a checkpoint to `out`, and returns the number of damaged parts.
-pub fn dump(
+pub(crate) fn dump(
     disk: &dyn Disk,
     directory: &Path,
     settings: &DumpSettings,

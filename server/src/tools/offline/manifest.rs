@@ -144,7 +144,7 @@ impl Manifest {
     }
 
     /// The index of the last entry in the checkpoint; 0 without a checkpoint.
-    pub fn checkpoint_index(&self) -> Index {
+    pub(crate) fn checkpoint_index(&self) -> Index {
         self.checkpoint.map_or(0, |checkpoint| checkpoint.index)
     }
 }

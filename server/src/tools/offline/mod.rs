@@ -1,12 +1,12 @@
 //! Tools that check, print, back up and restore a data directory. They do not need a running node.
 //!
 //! - [`check()`]: reports what a directory or backup holds, and what is wrong with it.
-//! - [`dump`]: prints entries, batches, and the records of checkpoints.
+//! - `dump`: prints entries, batches, and the records of checkpoints.
 //! - [`backup()`]: copies the newest checkpoint and the log after it, while the node may be running.
 //! - `Backups`: makes one backup after another in a directory, and removes old ones.
 //! - `Room`: divides a disk between a node, its backups, and their later entries.
 //! - [`restore()`]: creates a data directory from a backup, for a node of a new cluster.
-//! - [`Survivor`]: makes a new cluster of one node from the only copy that is left of a cluster.
+//! - `Survivor`: makes a new cluster of one node from the only copy that is left of a cluster.
 //! - `TarFile`: reads a backup in a tar file. `Replayed`: the keys of a backup at one of its entries.
 //! - `archive`: adds a node's later entries to its backups, and finds the state at an index or a time.
 //! - `Comparison`: the users and the shard that a restore would reach, beside those of later states.
@@ -83,17 +83,18 @@ pub use check::{
 };
 pub(crate) use comparison::{Comparison, Evidence, Regained};
 pub(crate) use doubt::Doubt;
-pub use dump::{DumpSettings, dump};
+pub(crate) use dump::{DumpSettings, dump};
 pub use manifest::{BackedUpCheckpoint, Manifest};
 pub(crate) use origin::was_restored_from;
-pub use recover::{Lacking, Survivor};
+pub(crate) use recover::{Lacking, Survivor};
 pub(crate) use replay::{Replayed, last_before, refuse_unless_backup};
 pub(crate) use restore::{Changes, Contents, NewCluster};
 pub use restore::{Restored, restore, restore_without_users};
 pub(crate) use room::Room;
 pub(crate) use tar_file::TarFile;
+pub(crate) use text::bytes as display_bytes;
 pub(crate) use text::now;
-pub use text::{bytes as display_bytes, hex, time as display_time};
+pub use text::{hex, time as display_time};
 
 /// The reason why a tool has failed.
 #[derive(Debug, Error)]
@@ -135,7 +136,7 @@ pub enum OfflineError {
 
 impl OfflineError {
     /// The exit code with which the program ends after this error.
-    pub fn exit_code(&self) -> u8 {
+    pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::WrongUse(_) => 2,
             Self::InUse { .. } => 3,

@@ -43,7 +43,7 @@ const NO_CHECKPOINT: &str = "every checkpoint is damaged";
 
 /// The only copy that is left of a cluster's data. As long as this value exists, no node can start on the
 /// directory of the copy.
-pub struct Survivor {
+pub(crate) struct Survivor {
     /// The surviving data directory.
     pub directory: PathBuf,
     /// The data directory for the node of the new cluster. It is empty or absent.
@@ -74,7 +74,7 @@ pub struct Survivor {
 
 /// The acknowledged writes that may be missing in the only copy that is left of a cluster's data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Lacking {
+pub(crate) enum Lacking {
     /// No write is missing. With the members and the quorum that the surviving node has recorded, no write
     /// could be acknowledged before that node held it.
     Nothing,
@@ -93,7 +93,7 @@ impl Survivor {
     ///
     /// Returns an error if a node runs on the directory, if no entry can be read, or if a directory that must
     /// be empty is not.
-    pub fn find(disk: &dyn Disk, directory: &Path, to: Option<&Path>) -> Result<Self, OfflineError> {
+    pub(crate) fn find(disk: &dyn Disk, directory: &Path, to: Option<&Path>) -> Result<Self, OfflineError> {
         Self::refuse_other(disk, directory)?;
         let lock = SharedLock::take(disk, directory)?;
         let to = to.map_or_else(|| sibling_path(directory, "-recovered"), |to| Ok(to.to_owned()))?;

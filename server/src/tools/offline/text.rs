@@ -13,7 +13,7 @@ const NAME_FORMAT: &str = "%Y-%m-%dT%H%M%SZ";
 const SHOWN_BYTES: usize = 64;
 
 /// Formats a number of bytes with a suitable unit.
-pub fn bytes(count: u64) -> String {
+pub(crate) fn bytes(count: u64) -> String {
     quorate_command_line::size::text(count)
 }
 

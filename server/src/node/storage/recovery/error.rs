@@ -55,7 +55,8 @@ pub enum RecoveryError {
 
 impl RecoveryError {
     /// Whether data is damaged, so that the operator has to restore it.
-    pub fn is_damage(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_damage(&self) -> bool {
         self.kind() == DirectoryErrorKind::Damaged
     }
 

@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::node::{self, NodeSettings, Opened};
-use crate::storage::directory::{DataDirectory, DirectorySettings, load_configuration, load_members};
+use crate::storage::directory::{DataDirectory, DirectorySettings, load_members};
 use crate::storage::disk::RealDisk;
 use crate::storage::disk::simulated::{Kept, Replay, SimDisk};
 use crate::storage::log::LogSettings;
@@ -85,7 +85,7 @@ fn a_new_node_has_the_identity_of_the_cluster_and_knows_its_members() {
     assert_eq!((identity.node, identity.incarnation, identity.formed), (node(4), FRESH, true));
     assert_eq!(identity.cluster_id(), founder().cluster_id());
     assert_eq!(identity.clone().into_formed(), *identity, "it did not form a cluster of one");
-    let known = load_configuration(&RealDisk, directory.path()).unwrap();
+    let known = load_members(&RealDisk, directory.path()).unwrap().unwrap().configuration_at(Index::MAX);
     assert_eq!(known, Some(members.configuration));
 }
 
@@ -120,7 +120,7 @@ fn only_what_is_known_to_be_committed_counts_before_the_log_arrives() {
         let started = Membership::of_checkpoint(founder().membership(), 0, stored.as_ref());
         let wanted = is_committed.then(|| members.configuration.clone());
         assert_eq!(started.configuration_at(Index::MAX), wanted, "{members:?}");
-        let known = load_configuration(&RealDisk, directory.path()).unwrap();
+        let known = load_members(&RealDisk, directory.path()).unwrap().unwrap().configuration_at(Index::MAX);
         assert_eq!(known, Some(members.configuration), "the addresses are known");
     }
 }
@@ -159,7 +159,7 @@ fn a_creation_that_a_crash_has_interrupted_anywhere_is_done_again() {
                 Some(4095),
                 "{done} changes, {kept:?}"
             );
-            let known = load_configuration(&disk, data).unwrap();
+            let known = load_members(&disk, data).unwrap().unwrap().configuration_at(Index::MAX);
             assert_eq!(known.as_ref(), Some(&members.configuration), "{done} changes, {kept:?}");
         }
     }

@@ -1,7 +1,9 @@
 use std::fs;
 
 use quorate_protocol::entry::MembershipChange;
-use quorate_protocol::{ConfiguredMember, Incarnation, Member, MemberRole, NodeId, Quorums};
+use quorate_protocol::{
+    Configuration, ConfiguredMember, Incarnation, Index, Member, MemberRole, NodeId, Quorums,
+};
 
 use super::*;
 use crate::storage::directory::trace_disk::TraceDisk;

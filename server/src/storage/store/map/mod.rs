@@ -48,7 +48,7 @@ pub use timeline::ExpiryKey;
 
 /// The number of keys to prefetch at once. It is large enough to use all memory accesses that a processor runs
 /// in parallel, and small enough that the data stays in the L1 cache (32 KiB or more) until it is used.
-pub const AHEAD: usize = 32;
+pub(crate) const AHEAD: usize = 32;
 
 /// The most addresses that a map may use. An address has 32 bits, and the remaining addresses are reserved for writes
 /// in progress.

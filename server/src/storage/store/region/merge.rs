@@ -89,7 +89,7 @@ impl Store {
     }
 
     /// Whether merging a version would change anything. If not, it never will.
-    pub fn is_news(&self, version: &Version) -> bool {
+    pub(crate) fn is_news(&self, version: &Version) -> bool {
         self.compare(version).has_effect
     }
 

@@ -166,7 +166,7 @@ impl Region {
 
     /// Whether writes to a key get stamps.
     #[inline]
-    pub fn shares(&self, key: &[u8]) -> bool {
+    pub(crate) fn shares(&self, key: &[u8]) -> bool {
         self.stage() != Stage::Left && self.roster().shares(key)
     }
 
@@ -176,7 +176,7 @@ impl Region {
     }
 
     /// The time that a write at `now` gets, unless its key has a later one.
-    pub fn next_time(&self, now: Timestamp) -> Micros {
+    pub(crate) fn next_time(&self, now: Timestamp) -> Micros {
         micros(now).max(self.time_seen(now).max(self.floor()) + 1)
     }
 
@@ -245,11 +245,6 @@ impl Region {
         self.other_seats().all(|seat| seat == usize::from(sender.seat) || self.gets_parcels(seat))
     }
 
-    /// Whether the changes of the region in a seat arrive, but without the checks of a parcel.
-    pub(crate) fn gets_pages(&self, seat: usize) -> bool {
-        self.standing.peers[seat].caught_up_at.is_some() && !self.gets_parcels(seat)
-    }
-
     pub(crate) fn gets_parcels(&self, seat: usize) -> bool {
         self.links.seats.get(seat).is_some_and(|link| link.ahead_ms.is_some())
     }
@@ -260,7 +255,7 @@ impl Region {
     }
 
     /// The last change up to which tombstones are of no use to other regions; none if there is no such tombstone.
-    pub fn horizon(&self) -> Option<Position> {
+    pub(crate) fn horizon(&self) -> Option<Position> {
         self.horizon_by(|seat| self.standing.peers[seat].confirmed)
     }
 
@@ -275,12 +270,12 @@ impl Region {
     }
 
     /// The last change up to which tombstones were removed.
-    pub fn tidied(&self) -> Position {
+    pub(crate) fn tidied(&self) -> Position {
         self.standing.tidied
     }
 
     /// Whether keys from before the first region still need stamps, or a region that has left still has to remove its own.
-    pub fn has_chores(&self) -> bool {
+    pub(crate) fn has_chores(&self) -> bool {
         self.standing.unstamped.is_some() || self.stage() == Stage::Left
     }
 
@@ -297,7 +292,7 @@ impl Region {
     }
 
     /// Whether this region exchanges changes with the region `other`.
-    pub fn knows(&self, other: Occupant) -> bool {
+    pub(crate) fn knows(&self, other: Occupant) -> bool {
         self.stage() != Stage::Left && self.roster().has(other) && other != self.standing.own
     }
 
@@ -329,7 +324,7 @@ impl Store {
     }
 
     /// The number of reserved keys that the store has because it is a region.
-    pub fn region_keys(&self) -> u64 {
+    pub(crate) fn region_keys(&self) -> u64 {
         self.region().map_or(0, |region| {
             // The standing and the counts, the links, two keys for each change, and the conflicts.
             2 + u64::from(region.is_upgraded)

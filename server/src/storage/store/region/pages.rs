@@ -60,7 +60,7 @@ impl Store {
     }
 
     /// Like [`page`](Self::page), for an upgraded region. If it `compares`, a last page comes with the digest.
-    pub fn parcel(
+    pub(crate) fn parcel(
         &self,
         region: &Region,
         to: Occupant,

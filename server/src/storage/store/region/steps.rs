@@ -15,13 +15,13 @@ use crate::support::mutant::{Mutant, is_on};
 
 impl Store {
     /// Whether the store has keys of applications that begin with a prefix.
-    pub fn has_keys_in(&self, prefix: &[u8]) -> bool {
+    pub(crate) fn has_keys_in(&self, prefix: &[u8]) -> bool {
         self.shared_from(prefix, prefix).next().is_some()
     }
 
     /// Makes a region an ordinary cluster, because it is restored from a backup. The others may have forgotten
     /// deletes since.
-    pub fn forget_region(&mut self) {
+    pub(crate) fn forget_region(&mut self) {
         if self.region.take().is_some() {
             while self.remove_stamps() {}
         }

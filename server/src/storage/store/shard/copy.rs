@@ -111,7 +111,7 @@ fn note_bytes(key: &[u8]) -> usize {
 
 /// How far a copy has come.
 #[derive(Clone, Copy, Debug)]
-pub struct CopyProgress {
+pub(crate) struct CopyProgress {
     /// The move.
     pub id: MoveId,
     /// The number of pages that were read.
@@ -144,12 +144,12 @@ impl Store {
 
     /// Gives up the copy, if there is one.
     #[cold]
-    pub fn end_copy(&mut self) {
+    pub(crate) fn end_copy(&mut self) {
         self.copy = None;
     }
 
     /// How far the copy has come; none if there is no copy.
-    pub fn copy_progress(&self) -> Option<CopyProgress> {
+    pub(crate) fn copy_progress(&self) -> Option<CopyProgress> {
         self.copy.as_ref().map(|copy| CopyProgress {
             id: copy.id(),
             pages: copy.last.number.wrapping_add(1),
@@ -176,18 +176,18 @@ impl Store {
     }
 
     /// Records whether the leader holds back all changes of the slots that are being copied.
-    pub fn set_held(&mut self, is_held: bool) {
+    pub(crate) fn set_held(&mut self, is_held: bool) {
         self.copy.iter_mut().for_each(|copy| copy.is_held = is_held);
     }
 
     /// Whether the leader must not append this write now.
     #[inline]
-    pub fn holds_back(&self, write: &Write<'_>) -> bool {
+    pub(crate) fn holds_back(&self, write: &Write<'_>) -> bool {
         self.copy.as_ref().is_some_and(|copy| copy.is_held && copy.is_changed_by(write))
     }
 
     /// Whether the leader may append an entry now that removes this key for its expiry.
-    pub fn may_expire(&self, key: &[u8]) -> bool {
+    pub(crate) fn may_expire(&self, key: &[u8]) -> bool {
         let is_held = self.copy.as_ref().is_some_and(|copy| copy.is_held && copy.slots.has_key(key));
         self.owns(key) && (!is_held || is_on(Mutant::ExpiryDuringHold))
     }

@@ -111,12 +111,12 @@ impl Shard {
     }
 
     /// How the shard names its log entries.
-    pub fn eras(&self) -> &Eras {
+    pub(crate) fn eras(&self) -> &Eras {
         &self.eras
     }
 
     /// Whether a watch after the entry `index` gets all later changes of these slots, or learns where they went.
-    pub fn has_owned(&self, slots: &Slots, index: Index) -> bool {
+    pub(crate) fn has_owned(&self, slots: &Slots, index: Index) -> bool {
         self.eras.owned_at(index, self.owned()).covers(slots)
     }
 
@@ -148,13 +148,13 @@ impl Store {
 
     /// Whether this cluster answers for a key.
     #[inline]
-    pub fn owns(&self, key: &[u8]) -> bool {
+    pub(crate) fn owns(&self, key: &[u8]) -> bool {
         self.shard().is_none_or(|shard| slot_of(key).is_none_or(|slot| shard.owned().contains(slot)))
     }
 
     /// Whether this cluster answers for all keys of a write.
     #[inline]
-    pub fn owns_all(&self, write: &Write<'_>) -> bool {
+    pub(crate) fn owns_all(&self, write: &Write<'_>) -> bool {
         self.shard.is_none() || self.owns_each(write)
     }
 
@@ -166,7 +166,7 @@ impl Store {
     }
 
     /// Whether a scan or a watch that knows nothing of shards can be served.
-    pub fn has_all_of(&self, range: &Range<'_>) -> bool {
+    pub(crate) fn has_all_of(&self, range: &Range<'_>) -> bool {
         !self.shard().is_some_and(Shard::is_divided) || user::is_reserved(user::common_prefix(range))
     }
 
@@ -177,7 +177,7 @@ impl Store {
 
     /// Converts the position of an applied entry to the form that clients see.
     #[inline]
-    pub fn public(&self, token: Token) -> Token {
+    pub(crate) fn public(&self, token: Token) -> Token {
         self.shard().map_or(token, |shard| shard.eras.public(token))
     }
 
@@ -197,7 +197,7 @@ impl Store {
     }
 
     /// The number of keys that are not reserved.
-    pub fn application_keys(&self) -> u64 {
+    pub(crate) fn application_keys(&self) -> u64 {
         // The reserved keys of a region sort first, and are too many to be counted here.
         let others = Range { start: b"\0quorate\0s", end: RangeEnd::Prefix(user::RESERVED) };
         self.keys() - self.region_keys() - self.scan(&others).count() as u64
@@ -205,7 +205,7 @@ impl Store {
 
     /// Makes a shard serve nothing until it resumes, because it is restored from a backup. The other shards may be
     /// from other times.
-    pub fn suspend_shard(&mut self) {
+    pub(crate) fn suspend_shard(&mut self) {
         let Some(mut shard) = self.shard.take() else { return };
         let standing = &mut shard.standing;
         // The target's backup may lack released slots, and their keys are still here.

@@ -210,12 +210,12 @@ impl Store {
 
 impl Shard {
     /// Whether this shard has begun the move as its source, and has not released the slots.
-    pub fn is_source_of(&self, id: MoveId) -> bool {
+    pub(crate) fn is_source_of(&self, id: MoveId) -> bool {
         self.moving().is_some_and(|moving| moving.id == id && id.from == self.id() && moving.ticket.is_none())
     }
 
     /// The secret of a move whose source this shard is.
-    pub fn secret_of(&self, id: MoveId) -> Option<Secret> {
+    pub(crate) fn secret_of(&self, id: MoveId) -> Option<Secret> {
         self.is_source_of(id).then_some(self.standing.secret)
     }
 
