@@ -56,14 +56,14 @@ const EVENTS: &[&str] = &[
 ];
 
 const MUTANTS: [(Mutant, Option<u64>); 8] = [
-    (Mutant::TombstoneGoesOnceAllHaveIt, Some(13)),
-    (Mutant::LatePageMerged, Some(59)),
+    (Mutant::TombstoneGoesOnceAllHaveIt, Some(14)),
+    (Mutant::LatePageMerged, Some(61)),
     (Mutant::NoFloor, Some(116)),
     (Mutant::StampFromWallClock, Some(1)),
     (Mutant::PositionBeforePage, Some(0)),
     (Mutant::NoWriterInOrder, Some(35)),
-    (Mutant::NoWriteBack, Some(285)),
-    (Mutant::EmptyMemberCounts, Some(229)),
+    (Mutant::NoWriteBack, Some(320)),
+    (Mutant::EmptyMemberCounts, Some(281)),
 ];
 
 #[test]
