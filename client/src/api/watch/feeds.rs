@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use quorate_protocol::request::Token;
 use quorate_protocol::shard::{
-    Departure, Location, Move, ShardId, Slots, Standing, shard_of, slot_of, unmark,
+    self, Departure, Location, Move, ShardId, Slots, Standing, shard_of, slot_of, unmark,
 };
 use quorate_protocol::{ClusterId, parse};
 
@@ -308,9 +308,7 @@ async fn find(subject: Arc<Subject>, detail: Detail, from: Option<ResumePoint>) 
                 if begun.as_ref().is_err_and(Error::is_moved) {
                     let report = routing.router.follow(shard_of(after), client.deadline).await?;
                     begun = attempt(Target::Leader).await;
-                    let is_coming =
-                        |moving: &Move| moving.to == report.shard && !moving.slots.common(&slots).is_empty();
-                    if begun.as_ref().is_err_and(Error::is_moved) && report.moving().is_some_and(is_coming) {
+                    if begun.as_ref().is_err_and(Error::is_moved) && may_take(&report, &slots, after) {
                         return Err(no_owner());
                     }
                 }
@@ -348,6 +346,12 @@ async fn begin(
     std::future::poll_fn(|cx| feed.poll_begin(cx)).await.map(|()| feed)
 }
 
+/// Whether a shard may be about to take the slots of a leg. Any node answers with a report, so it may be too old to tell.
+fn may_take(report: &shard::Report, slots: &Slots, after: Token) -> bool {
+    let is_coming = |moving: &Move| moving.to == report.shard && !moving.slots.common(slots).is_empty();
+    report.token.index < after.index || report.moving().is_some_and(is_coming)
+}
+
 /// The error of a stream that was to go on after this entry. A removed shard may never answer again.
 fn stream_error(routing: &Routing, after: Token, error: Error) -> Error {
     routing.note(&error);
@@ -371,4 +375,26 @@ fn other_slots_error(what: &str) -> Error {
         "this {what} does not say where all keys of the watch are, as they are in other shards: continue after the \
          position of a watch of this range, or begin the watch before you read"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_from_before_a_position_does_not_refute_that_position() {
+        let at = |index| Token { term: 1, index };
+        let report = shard::Report {
+            cluster: ClusterId([2; 16]),
+            name: "quorate".into(),
+            addresses: Vec::new(),
+            shard: 2,
+            token: at(6),
+            keys: 0,
+            batches_across_slots: 0,
+            state: None,
+        };
+        assert!(may_take(&report, &Slots::all(), at(7)));
+        assert!(!may_take(&report, &Slots::all(), at(6)));
+    }
 }
