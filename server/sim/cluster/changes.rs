@@ -246,7 +246,7 @@ pub(super) async fn change_when_healed() {
     }
 }
 
-/// The learner without a machine is a fault, too, as the first TTL waits for all members. So the operator removes it.
+/// The learner without a machine is a fault, too, so the operator removes it.
 pub(super) async fn remove_alias() {
     let _operator = spawn(async {
         loop {

@@ -16,8 +16,8 @@
 //! - At most one harmed node may be *mute*. A mute node may not know the members, because the entry that
 //!   admitted one of them may be in the log that it lacks. So it may be unable to vote, or to tell whose
 //!   answers about missing entries count.
-//! - A node that knows of an uncommitted change to n = 1 repairs its log only with the answers of all others, as a
-//!   single one of them could have the last committed entry. So no other node may be harmed then.
+//! - A node that knows of an uncommitted change to a lower n repairs its log as if that n held, even if no log has the change.
+//!   So a second node may be harmed only while fewer than that n are.
 //! - One copy of the vote may rot at any time, because the other copy is whole.
 //! - The members and n can change. While a change is under way, all this holds for the members before and
 //!   after it. Meanwhile no disk is replaced, because an empty one could not help to commit the change, and
@@ -142,15 +142,13 @@ impl Machine {
         Some(noted.configuration_at(noted.changes_committed_through(0))?.quorums().quorum())
     }
 
-    /// Whether the node knows of a change to n = 1 that may be uncommitted.
-    fn may_have_one_copy(&self) -> bool {
-        let is_possible = |noted: Membership| {
-            let open: Vec<Index> = noted.changes_after(noted.changes_committed_through(0)).collect();
-            let configurations = open.iter().filter_map(|change| noted.configuration_at(*change));
-            configurations.into_iter().any(|configuration| configuration.quorums().quorum() == 1)
-        };
+    /// The lowest n of the changes that the node knows of, and that may be uncommitted.
+    fn lowest_open_quorum(&self) -> Option<u8> {
         // A disk that was replaced has no directory yet.
-        self.disk.images().names().next().is_some() && self.noted().is_some_and(is_possible)
+        self.disk.images().names().next()?;
+        let noted = self.noted()?;
+        let open = noted.changes_after(noted.changes_committed_through(0));
+        open.filter_map(|change| Some(noted.configuration_at(change)?.quorums().quorum())).min()
     }
 
     fn noted(&self) -> Option<Membership> {
@@ -296,10 +294,11 @@ impl Cluster {
         }
         // A node repairs its log only if more than one replica holds each write, as far as the node knows.
         let is_repaired = own.known_quorum().unwrap_or(self.plan.quorums().quorum()) > 1;
-        let needs_all_others = |member: &Machine| {
-            (member.host == host || member.model.harm.is_some()) && member.may_have_one_copy()
+        let lacks_answers = |member: &Machine| {
+            (member.host == host || member.model.harm.is_some())
+                && member.lowest_open_quorum().is_some_and(|n| harmed >= usize::from(n))
         };
-        if harmed > 1 && self.machines.iter().any(needs_all_others) {
+        if harmed > 1 && self.machines.iter().any(lacks_answers) {
             return false;
         }
         match self.plan.leadership {
