@@ -1,5 +1,4 @@
-//! Tests of changes of the members and the quorum, and of replicas of an older release, which do not know
-//! such changes.
+//! Tests of changes of the members and the quorum.
 
 use std::net::ToSocketAddrs;
 use std::ops::Range;

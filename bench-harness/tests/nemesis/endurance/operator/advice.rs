@@ -34,10 +34,8 @@ pub(super) fn follow(shell: &mut Shell<'_>) -> Result<()> {
         }
         let printed = shell.run(look.with("--format=json"))?.printed;
         let judgement = printed.lines().find_map(|line| serde_json::from_str::<Judgement>(line).ok());
-        match judgement.and_then(|judgement| judgement.problems.into_iter().next()) {
-            Some(problem) => mend(shell, problem)?,
-            None if repair_by_the_manual(shell)? => return Ok(()),
-            None => {}
+        if let Some(problem) = judgement.and_then(|judgement| judgement.problems.into_iter().next()) {
+            mend(shell, problem)?;
         }
     }
     bail!("the advice does not lead back to `well`")
@@ -89,22 +87,6 @@ fn mend(shell: &mut Shell<'_>, Problem { kind, shard, servers, command }: Proble
         }
         _ => bail!("no advice helps against `{kind}`"),
     }
-}
-
-/// Release 0.1.2 lists no problems, and takes the addresses of several shards for one. Returns whether all is well.
-fn repair_by_the_manual(shell: &mut Shell<'_>) -> Result<bool> {
-    let site = &mut shell.site;
-    site.all(|cluster| !cluster.runs() && site.is_current(cluster))
-        .into_iter()
-        .try_for_each(|at| site.start(at))?;
-    let numbers = Vec::from_iter(site.shards().into_iter().map(|at| site.clusters[at].view.shard));
-    let surplus = site.all(|cluster| !site.is_current(cluster) && numbers.contains(&cluster.view.shard));
-    surplus.into_iter().for_each(|at| site.destroy(at));
-    let addresses = site.addresses(&site.all(Cluster::runs)).join(" ");
-    let line = with_all(site, "shards repair").with(&addresses);
-    insist(shell, line)?;
-    let Some(first) = shell.site.shards().first().copied() else { return Ok(false) };
-    Ok(shell.run(Line::new(shell.site.addresses(&[first]), "shards", ""))?.says_well())
 }
 
 /// Repairs with all that runs, as empty clusters may stand for lost shards.
