@@ -46,7 +46,12 @@ pub(super) fn parse(setting: &str) -> (Targets, Option<String>) {
 /// a name selects no log line.
 fn is_of_another_program(part: &str) -> bool {
     const PROGRAM: &str = env!("CARGO_CRATE_NAME");
-    !part.starts_with(PROGRAM) && !PROGRAM.starts_with(part)
+    const FOLDERS: [&str; 9] =
+        ["cli", "embedded", "testing", "serve", "tools", "node", "storage", "replica", "support"];
+    match part.strip_prefix(PROGRAM).and_then(|rest| rest.split("::").nth(1)) {
+        Some(name) => !FOLDERS.iter().any(|folder| folder.starts_with(name)),
+        None => !PROGRAM.starts_with(part.trim_end_matches(':')),
+    }
 }
 
 /// Reads one item of the filter. Returns its level, and the part of the program to which the level applies;
@@ -82,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_filter_for_other_programs_hides_no_warning() {
-        for setting in ["myapp=debug", "quorate_sever=debug"] {
+        for setting in ["myapp=debug", "quorate_sever=debug", "quorate_server::log=debug"] {
             let (filter, remark) = parse(setting);
             assert!(
                 filter.would_enable("quorate_server::node", &Level::WARN) && remark.is_some(),

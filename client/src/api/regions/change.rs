@@ -17,7 +17,7 @@ use crate::regions::{
 };
 use crate::runtime::{self, Timer};
 use crate::shards::join_all;
-use crate::{Client, Error, ErrorKind};
+use crate::{Client, Error, ErrorKind, Reason};
 
 /// How long tombstones stay after all regions have them, unless [`Regions::keep_tombstones`] is called.
 const KEEP: Duration = Duration::from_secs(600);
@@ -193,8 +193,11 @@ impl Regions {
     }
 
     async fn meet_named(&self, (name, addresses): &Named) -> Result<ReachedCluster, Error> {
-        let met =
-            meet_all(&self.client(name, addresses, None)?).await.map_err(|error| error.of_region(name))?;
+        let named = |error: Error| match error.reason() {
+            Reason::Unavailable => error.of_region(name).advised("check the address, and that its nodes run"),
+            _ => error.of_region(name),
+        };
+        let met = meet_all(&self.client(name, addresses, None)?).await.map_err(named)?;
         match <[ReachedCluster; 1]>::try_from(met) {
             Ok([only]) => Ok(only),
             Err(_) => refuse(format!("the addresses of {name} lead to different clusters")),
