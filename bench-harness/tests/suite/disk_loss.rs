@@ -79,7 +79,7 @@ fn a_write_that_a_former_leader_holds_at_another_index_is_not_lost() {
     );
     let (run, held) = with_fullest_of(&[1], directory.path(), &arguments);
     // Some of the writes that node 1 holds may never have been acknowledged.
-    let absent = run.writes.acknowledged - held;
+    let absent = run.writes.acknowledged.saturating_sub(held);
     let lost = run.disk_loss().unwrap().lost_writes;
     assert!((absent..=absent + run.failed()).contains(&lost), "{lost}, {absent}, {}", run.failed());
 }
