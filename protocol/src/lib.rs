@@ -64,7 +64,10 @@ pub use settings::{Durability, Leadership, QuorumError, Quorums};
 pub const VERSION: u16 = 5;
 
 /// The newest protocol version that two replicas use with each other.
-pub const REPLICA_VERSION: u16 = 11;
+pub const REPLICA_VERSION: u16 = 12;
+
+/// The first version in which a follower may send a [`peer::ReadQuestion`].
+pub const READ_QUESTION_VERSION: u16 = 12;
 
 /// The oldest protocol version that a replica accepts from another.
 pub const REPLICA_VERSION_MIN: u16 = 11;

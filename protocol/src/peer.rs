@@ -51,6 +51,10 @@ pub enum PeerMessage<'a> {
     CheckpointChunk(#[serde(borrow)] CheckpointChunk<'a>),
     /// Tells the leader how much of a checkpoint a follower has.
     CheckpointAck(CheckpointAck),
+    /// A follower asks how far it must apply the log to answer linearizable reads (R46).
+    ReadQuestion(ReadQuestion),
+    /// The leader's answer to that question.
+    ReadIndex(ReadIndex),
 }
 
 /// What a replica adds to a message.
@@ -216,6 +220,28 @@ pub enum RejectReason {
     },
     /// The follower cannot accept entries now. The leader should ask again with a heartbeat.
     Blocked(Obstacle),
+}
+
+/// Asks the leader for the index of the linearizable reads that a follower has received so far.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct ReadQuestion {
+    /// The follower's current term.
+    pub term: Term,
+    /// A random number of the process that asks.
+    pub process: u64,
+    /// The number of the question. It rises while that process runs.
+    pub number: u64,
+}
+
+/// The answer to a [`ReadQuestion`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ReadIndex {
+    /// The question.
+    pub question: ReadQuestion,
+    /// No later entry was committed when the question was sent.
+    pub index: Index,
+    /// The time by which the leader removes expired keys (R32); none while it still compares its clock (R40).
+    pub time: Option<Timestamp>,
 }
 
 /// A candidate's request for a vote.

@@ -109,13 +109,23 @@ pub enum Operation<'a> {
 /// How fresh a read must be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Consistency {
-    /// The read sees every write that was committed before the read began (R21).
+    /// The read sees every write that was committed before the read began (R21). Only the leader answers.
     Linearizable,
     /// The read sees the log at least up to the given position. The client gives the latest position that it
     /// has read or written (R23).
     Session(Token),
     /// The read sees some committed prefix of the log. Any replica answers at once.
     Local,
+    /// Like [`Linearizable`](Self::Linearizable), but any member answers (R46). One that cannot do so names the leader.
+    LinearizableAtMember,
+}
+
+impl Consistency {
+    /// Whether the read sees every write that was committed before it began.
+    #[inline]
+    pub fn is_linearizable(self) -> bool {
+        matches!(self, Self::Linearizable | Self::LinearizableAtMember)
+    }
 }
 
 /// A log position: the last entry that a client has seen. The client's later session reads must not return

@@ -157,7 +157,9 @@ impl MessageCounts {
             | PeerMessage::Inquire(_)
             | PeerMessage::Position(_)
             | PeerMessage::CheckpointChunk(_)
-            | PeerMessage::CheckpointAck(_) => &mut self.other,
+            | PeerMessage::CheckpointAck(_)
+            | PeerMessage::ReadQuestion(_)
+            | PeerMessage::ReadIndex(_) => &mut self.other,
         } += 1;
     }
 }

@@ -137,6 +137,8 @@ pub enum Operation<'a> {
     Timings,
     /// Asks which release the node runs. It needs the same right as the status.
     Release,
+    /// Asks whether the node's data is stale, by the rule of watches. Like a ping, it needs no right.
+    Staleness,
 }
 
 /// Up to [`limits::BATCH_MUTATIONS_MAX`] keys.
@@ -234,6 +236,11 @@ pub enum Outcome<'a> {
     Timings(Box<Timings>),
     /// The answer to [`Operation::Release`], such as `0.1.6`.
     Release(&'a str),
+    /// The answer to [`Operation::Staleness`].
+    Staleness {
+        /// Whether other nodes may have had changes for a while that this one lacks.
+        is_stale: bool,
+    },
 }
 
 /// What a log entry does. Replicas never read a clock of their own to apply it: it has the time of its leader.

@@ -193,7 +193,7 @@ impl Cluster {
         let index = read.token.index;
         self.oracle.check_token(read.token);
         match consistency {
-            Consistency::Linearizable => {
+            Consistency::Linearizable | Consistency::LinearizableAtMember => {
                 let floor = asked.floor;
                 assert!(
                     index >= floor,

@@ -6,7 +6,7 @@ use quorate_protocol::entry::Entry;
 use quorate_protocol::extension::{self, Timestamp};
 use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::response::Response;
-use quorate_protocol::{Index, NodeId, Term};
+use quorate_protocol::{Index, NodeId, REPLICA_VERSION, Term};
 
 use crate::replica::{HardState, Membership, ReadFor};
 use crate::storage::checkpoint::{Block, BlockPace, CheckpointHeader};
@@ -28,6 +28,11 @@ pub type ClientId = u64;
 pub trait Effects {
     /// Sends a message to another replica, if this node is connected to it.
     fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, postscript: Option<&Postscript>);
+
+    /// The protocol version of the connection on which this node sends to another replica, if there is one.
+    fn version_of_link(&self, _: NodeId) -> Option<u16> {
+        Some(REPLICA_VERSION)
+    }
 
     /// Answers a client, if it is still connected.
     fn respond(&mut self, to: ClientId, response: &Response<'_>);

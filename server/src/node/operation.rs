@@ -37,6 +37,7 @@ pub(crate) enum Operation<'a> {
     Health,
     Timings,
     Release,
+    Staleness,
     Members,
     Admit {
         node: NodeId,
@@ -169,6 +170,7 @@ impl<'a> From<extension::Request<'a>> for Request<'a> {
             Sent::Health => Operation::Health,
             Sent::Timings => Operation::Timings,
             Sent::Release => Operation::Release,
+            Sent::Staleness => Operation::Staleness,
             Sent::Write { options, write } | Sent::WriteSlots { options, write } => {
                 Operation::Write { options, write }
             }

@@ -7,7 +7,7 @@
 //! [`Replica::quorum_commit_index`], or to [`Replica::highest_follower_applied`] if that is higher (R14). The
 //! committed entries then go to `node/running/outputs.rs`, to be applied.
 
-use quorate_protocol::{Index, Quorums, limits};
+use quorate_protocol::{Index, NodeId, Quorums, limits};
 use smallvec::SmallVec;
 
 use crate::support::mutant::{Mutant, is_on};
@@ -110,6 +110,20 @@ impl Replica {
             quorum_size = |quorums: Quorums| (quorums.read_quorum() - 1).max(1);
         }
         self.joint_quorum_value(leader, leader.round, quorum_size, |progress| progress.round_answered)
+    }
+
+    /// Whether this node and one follower are a read quorum.
+    pub(super) fn is_read_quorum_with(&self, leader: &Leader, node: NodeId) -> bool {
+        let follower = leader.followers.get(&node);
+        self.voters_by_group().all(|(group, voters)| {
+            let has_follower = follower.is_some_and(|follower| follower.groups.contains(group));
+            u8::from(leader.groups.contains(group)) + u8::from(has_follower) >= voters.quorums.read_quorum()
+        })
+    }
+
+    /// The groups of voters that each need a quorum, with their numbers.
+    fn voters_by_group(&self) -> impl Iterator<Item = (usize, Voters)> {
+        self.voting.pending.iter().map(|(_, voters)| *voters).chain([self.voting.newest]).enumerate()
     }
 }
 

@@ -637,6 +637,7 @@ impl Replica {
     pub(super) fn follow(&mut self, leader: Option<NodeId>) {
         // The vote stays, because only a higher term clears it (R6).
         self.role = Role::Follower(Follower::default());
+        self.questions.give_up();
         let previous_leader = std::mem::replace(&mut self.leader, leader);
         if is_on(Mutant::VoteClearedOnLeaderChange) && previous_leader != leader {
             self.hard_state.voted_for = None;

@@ -14,6 +14,7 @@ use super::election::Candidate;
 use super::hand_over::LeadershipTransfer;
 use super::log::longest_prefix;
 use super::membership::CHANGES_MAX;
+use super::read_questions::PendingQuestion;
 use super::reads::Confirmations;
 use super::repair::node_list_text;
 use super::sending::CheckpointSender;
@@ -52,6 +53,8 @@ pub(super) struct Leader {
     /// The time of the first tick after this node became leader.
     leading_since: Option<Time>,
     pub(super) confirmations: Confirmations,
+    /// The questions of followers that wait for a confirmation (R46).
+    pub(super) questions: Vec<PendingQuestion>,
     pub(super) leadership_transfer: Option<LeadershipTransfer>,
 }
 
@@ -125,6 +128,7 @@ impl Replica {
             round_began_at: None,
             leading_since: None,
             confirmations: Confirmations::default(),
+            questions: Vec::new(),
             leadership_transfer: None,
         });
         self.update_followers();

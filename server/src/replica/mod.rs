@@ -51,6 +51,7 @@ mod log;
 mod membership;
 mod messages;
 mod progress;
+mod read_questions;
 mod reads;
 mod receiving;
 mod repair;
@@ -87,6 +88,7 @@ pub use log::{Tail, Terms};
 pub use membership::{Membership, Standing};
 pub use messages::{AdmitError, ConfigureError, Input, LogRead, Message, Output, ProposeError};
 pub use progress::{Flow, Progress};
+pub(crate) use read_questions::QuestionTicket;
 pub use reads::ReadError;
 pub(crate) use reads::{ReadState, ReadTicket};
 pub(crate) use roster::Roster;
@@ -100,6 +102,7 @@ use election::{Candidate, SuspendedLeadership, Xorshift};
 use follower::Follower;
 use leader::Leader;
 use log::ReplicaLog;
+use read_questions::Questions;
 use receiving::CheckpointReceiver;
 use repair::Inquiry;
 use succession::Succession;
@@ -162,6 +165,8 @@ pub struct Replica {
     /// The checkpoint that this node receives as a follower. The leader sends one if its log no longer has
     /// the entries that this node lacks.
     receiver: CheckpointReceiver,
+    /// What this node has asked its leaders, for linearizable reads.
+    questions: Questions,
     /// The reason why this node takes no entries; `None` if it takes them.
     obstacle: Option<Obstacle>,
     outputs: Vec<Output>,
@@ -209,6 +214,7 @@ impl Replica {
             applied_at: Time::ZERO,
             leadership_count: 0,
             receiver: CheckpointReceiver::default(),
+            questions: Questions::default(),
             obstacle: None,
             outputs: Vec::new(),
             settings,
@@ -252,6 +258,9 @@ impl Replica {
                 // The follower's progress is kept, as its acknowledged copies still count.
                 self.connected_peers.remove(&node);
                 self.with_progress(node, |progress| progress.disconnect());
+                if self.leader == Some(node) {
+                    self.questions.give_up();
+                }
             }
             Input::Message { from, message } => self.receive(now, from, message, 0),
             Input::Ballot { from, message, committed } => {
@@ -374,7 +383,8 @@ impl Replica {
         // The commit index rises first, so that the messages below can carry the new one.
         let committed_entries = self.advance_commit(now, can_apply);
         match self.role {
-            Role::Leader(_) => {
+            Role::Leader(ref leader) => {
+                let has_questions = !leader.questions.is_empty();
                 if self.is_handing_over() {
                     self.advance_leadership_transfer(now);
                 }
@@ -383,8 +393,15 @@ impl Replica {
                     self.advance_reads(now);
                 }
                 self.replicate_to_followers(now);
+                if has_questions {
+                    // The answers come after the commit index, so that a follower can serve its reads at once.
+                    self.answer_read_questions();
+                }
             }
-            Role::Follower(_) => self.acknowledge(now),
+            Role::Follower(_) => {
+                self.acknowledge(now);
+                self.ask_for_read_index(now);
+            }
             Role::Candidate(_) | Role::Inquirer(_) => {}
         }
 
@@ -429,6 +446,7 @@ impl Replica {
 
     fn tick(&mut self, now: Time) {
         self.started_at.get_or_insert(now);
+        self.give_up_overdue_reads(now);
         match &mut self.role {
             Role::Leader(leader) => {
                 leader.begin_round_if_due(now, self.settings.heartbeat);
@@ -476,6 +494,8 @@ impl Replica {
             PeerMessage::Vote(_) | PeerMessage::Position(_) => {}
             PeerMessage::CheckpointChunk(chunk) => self.receive_chunk(now, from.node, chunk),
             PeerMessage::CheckpointAck(ack) => self.receive_checkpoint_ack(now, from, ack),
+            PeerMessage::ReadQuestion(question) => self.receive_read_question(now, from, *question),
+            PeerMessage::ReadIndex(answer) => self.receive_read_index(answer),
             // This message is about the forming of a cluster, which the module `node` handles.
             PeerMessage::Stored(_) => {}
         }
@@ -592,6 +612,7 @@ fn required_term(message: &PeerMessage<'_>) -> Term {
         PeerMessage::Position(position) => position.term,
         PeerMessage::CheckpointChunk(chunk) => chunk.term,
         PeerMessage::CheckpointAck(ack) => ack.term,
-        PeerMessage::Stored(_) => 0,
+        PeerMessage::ReadQuestion(question) => question.term,
+        PeerMessage::Stored(_) | PeerMessage::ReadIndex(_) => 0,
     }
 }

@@ -40,11 +40,11 @@ const CLOCK_DRIFT_DIVISOR: u32 = 10;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct ReadTicket {
     /// The term in which the read arrived.
-    term: Term,
+    pub(super) term: Term,
     /// The first heartbeat round that can confirm the read; 0 if the read needs no confirmation.
-    round: u64,
+    pub(super) round: u64,
     /// The entry that must be applied before the read is answered.
-    index: Index,
+    pub(super) index: Index,
 }
 
 /// The state of a linearizable read.
@@ -54,7 +54,7 @@ pub(crate) enum ReadState {
     Ready,
     /// The read waits until other replicas confirm this leader, or until entries are applied.
     Waiting,
-    /// This node no longer leads in the read's term, so the client must ask another node.
+    /// This node no longer leads in the read's term, or could not ask its leader, so the client must ask another node.
     Lost,
 }
 
@@ -107,11 +107,10 @@ impl Confirmations {
 
     /// Whether another round may begin beside the unconfirmed ones.
     fn may_overlap(&self, now: Time) -> bool {
-        let age = |(_, start): &(u64, Time)| now.saturating_sub(*start);
-        // The age of the oldest unconfirmed round estimates the round trip.
-        let round_trip = self.round_starts.front().map_or(Duration::ZERO, age);
-        let interval = ROUND_INTERVAL_MIN.max(round_trip / ROUNDS_PER_TRIP);
-        self.round_starts.back().is_none_or(|newest| age(newest) >= interval)
+        match (self.round_starts.front(), self.round_starts.back()) {
+            (Some((_, oldest)), Some((_, newest))) => may_overlap(now, *oldest, *newest),
+            _ => true,
+        }
     }
 
     fn note_round_confirmed(&mut self, round: u64) {
@@ -122,10 +121,25 @@ impl Confirmations {
     }
 }
 
+/// Whether another exchange may begin beside the unanswered ones, of which the `oldest` and the `newest` began at these
+/// times.
+pub(super) fn may_overlap(now: Time, oldest: Time, newest: Time) -> bool {
+    // The age of the oldest one estimates the round trip.
+    let interval = ROUND_INTERVAL_MIN.max(now.saturating_sub(oldest) / ROUNDS_PER_TRIP);
+    now.saturating_sub(newest) >= interval
+}
+
 impl Replica {
     /// Accepts a linearizable read. It may be answered once [`read_state`](Self::read_state) returns
     /// [`ReadState::Ready`].
     pub(crate) fn request_read(&mut self, now: Time) -> Result<ReadTicket, ReadError> {
+        let index = self.read_index(now)?;
+        Ok(ReadTicket { index, ..self.confirm_leadership(now) })
+    }
+
+    /// The entry that a linearizable read must see if it arrives now.
+    #[inline]
+    pub(super) fn read_index(&self, now: Time) -> Result<Index, ReadError> {
         let Role::Leader(leader) = &self.role else { return Err(ReadError::NotLeader) };
         let commit = self.log.commit();
         let first_of_term = leader.first_of_term;
@@ -135,11 +149,7 @@ impl Replica {
             return Err(ReadError::NotReady);
         }
         // Until its no-op is committed, a leader's commit index may lack writes of earlier leaders (R15).
-        let mut index = commit.max(first_of_term);
-        if is_on(Mutant::ReadBeforeNoop) {
-            index = commit;
-        }
-        Ok(ReadTicket { index, ..self.confirm_leadership(now) })
+        Ok(if is_on(Mutant::ReadBeforeNoop) { commit } else { commit.max(first_of_term) })
     }
 
     /// Accepts a linearizable read that is answered from the leader's log, not from the keys in memory.

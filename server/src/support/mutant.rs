@@ -35,6 +35,10 @@ pub(crate) enum Mutant {
     ReadConfirmedByTooFew,
     /// A read is confirmed by a heartbeat round that was already under way when the read arrived.
     ReadJoinsRunningRound,
+    /// A follower answers a linearizable read without asking its leader.
+    FollowerReadsWithoutAsking,
+    /// A follower answers a linearizable read by a question that it had sent before the read arrived.
+    FollowerReusesAnswer,
     /// A leader answers reads too early: the no-op of its term is not committed yet.
     ReadBeforeNoop,
     /// A replica with a damaged log tells the others where its log ends, although it may have lost later

@@ -99,7 +99,9 @@ fn hear(socket: TcpStream, own: ReplicaIdentity, heard: &Sender<Heard>) -> Optio
             | PeerMessage::Inquire(_)
             | PeerMessage::Position(_)
             | PeerMessage::CheckpointChunk(_)
-            | PeerMessage::CheckpointAck(_) => {}
+            | PeerMessage::CheckpointAck(_)
+            | PeerMessage::ReadQuestion(_)
+            | PeerMessage::ReadIndex(_) => {}
         }
     }
 }

@@ -31,7 +31,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorate_protocol::request::Consistency;
 use quorate_protocol::response::{Refusal, SessionError};
 use quorate_protocol::user::{self, ANONYMOUS, User};
 use quorate_protocol::{Index, NodeId, SessionId, Term, reason, region, shard};
@@ -401,11 +400,11 @@ fn is_change(operation: &Operation<'_>) -> bool {
         || matches!(operation, Operation::Region(request) if !matches!(**request, region::Request::Report | region::Request::Survey))
 }
 
-/// Whether only the leader can carry out an operation.
+/// Whether only the leader can refuse an operation for good.
 fn needs_leader(operation: &Operation<'_>) -> bool {
     match operation {
         Operation::OpenSession | Operation::CloseSession { .. } => true,
-        Operation::Read { consistency, .. } => *consistency == Consistency::Linearizable,
+        Operation::Read { consistency, .. } => consistency.is_linearizable(),
         Operation::HandOver { may_pass_on, .. } => !may_pass_on,
         operation => is_change(operation),
     }

@@ -37,7 +37,7 @@ pub(super) fn check<'a>(
     match operation {
         // A node that joins the cluster asks for the members before it belongs to the cluster. Every client
         // learns most of them anyway, when it connects.
-        Operation::Ping | Operation::Cancel { .. } | Operation::Members => Ok(()),
+        Operation::Ping | Operation::Staleness | Operation::Cancel { .. } | Operation::Members => Ok(()),
         // This key never exists, so the answer tells only how far the node has applied the log.
         Operation::Read { query: Query::Key(user::RESERVED), .. } => Ok(()),
         // A user who deletes keys needs the index of that entry for an undo, and a shard's receipts have revisions.
@@ -171,7 +171,7 @@ pub(super) fn name(operation: &Operation<'_>) -> &'static str {
         Operation::Read { query: Query::Range(..), .. } => "scan",
         Operation::Write { .. } => "write",
         Operation::Status { .. } | Operation::Health | Operation::Timings | Operation::Release => "status",
-        Operation::Ping => "ping",
+        Operation::Ping | Operation::Staleness => "ping",
         Operation::Admit { .. } => "admit",
         Operation::HandOver { .. } => "hand-over",
         Operation::OpenSession => "open-session",

@@ -66,7 +66,7 @@ impl Call {
         let kind = match operation {
             Operation::Write { .. } => CallKind::Write,
             Operation::Read { consistency, .. } => match consistency {
-                Consistency::Linearizable => CallKind::LinearizableRead,
+                Consistency::Linearizable | Consistency::LinearizableAtMember => CallKind::LinearizableRead,
                 Consistency::Session(_) => CallKind::SessionRead,
                 Consistency::Local => CallKind::LocalRead,
             },
@@ -97,7 +97,7 @@ impl Call {
     /// What the request has waited for, if it has no entry in the log.
     fn wait(&self) -> &'static str {
         match self.kind {
-            CallKind::LinearizableRead => "it waited for other nodes to confirm that this one leads",
+            CallKind::LinearizableRead => "it waited for other nodes to confirm the leader",
             CallKind::SessionRead => "it waited until this node had applied what the client has seen",
             CallKind::LocalRead => "it waited until earlier reads were answered",
             _ => "it waited for other nodes",

@@ -149,7 +149,7 @@ impl Freshness {
     }
 
     /// Whether other nodes may have had changes for a while that this one lacks.
-    pub(super) fn is_stale(&self, context: &Context<'_>) -> bool {
+    pub(crate) fn is_stale(&self, context: &Context<'_>) -> bool {
         let settings = &context.base.settings;
         let behind = self.behind(context.now, context.replica, settings.heartbeat);
         behind.is_none_or(|behind| behind > STALE_TIMEOUTS * settings.election_timeout)

@@ -54,7 +54,7 @@ impl Reads {
         if is_on(Mutant::ReadCheckedOnlyOnArrival) {
             query::check_owned(&context.base.storage.store, query)?;
         }
-        let condition = Condition::request(context, consistency)?;
+        let condition = Condition::request(context, &self.freshness, consistency, effects)?;
         self.waiting.read(context, &self.freshness, requester, condition, query, effects)
     }
 

@@ -3,7 +3,7 @@
 use quorate_protocol::extension::Timestamp;
 use quorate_protocol::request::{Consistency, Token};
 use quorate_protocol::response::{Obstacle, Refusal};
-use quorate_protocol::shard;
+use quorate_protocol::{READ_QUESTION_VERSION, shard};
 
 use super::freshness::Freshness;
 use super::query;
@@ -11,7 +11,7 @@ use crate::node::base::Context;
 use crate::node::effects::Effects;
 use crate::node::operation::Query;
 use crate::node::{expiry, storage};
-use crate::replica::{ReadError, ReadState, ReadTicket};
+use crate::replica::{QuestionTicket, ReadError, ReadState, ReadTicket};
 use crate::support::mutant::{Mutant, is_on};
 
 /// The condition that must be met before a read can be answered.
@@ -19,6 +19,8 @@ use crate::support::mutant::{Mutant, is_on};
 pub(super) enum Condition {
     Nothing,
     Confirmed(ReadTicket),
+    /// A linearizable read at a follower waits for the leader's answer, and for the entry that it names (R46).
+    Asked(QuestionTicket),
     Applied(Token),
     /// A confirmed read has met keys that were due at this time, and waits for the entry that removes them.
     Removed(Token, Timestamp),
@@ -26,16 +28,27 @@ pub(super) enum Condition {
 
 impl Condition {
     /// The condition of a read that arrives now. A linearizable read makes the leader ask for confirmation.
-    pub(super) fn request(context: &mut Context<'_>, consistency: &Consistency) -> Result<Self, Refusal> {
+    #[inline]
+    pub(super) fn request(
+        context: &mut Context<'_>,
+        freshness: &Freshness,
+        consistency: &Consistency,
+        effects: &impl Effects,
+    ) -> Result<Self, Refusal> {
         Ok(match consistency {
             Consistency::Local => Self::Nothing,
             Consistency::Session(_) if is_on(Mutant::TokenIgnored) => Self::Nothing,
             Consistency::Session(token) => Self::Applied(*token),
-            Consistency::Linearizable => match context.replica.request_read(context.now) {
-                Ok(ticket) => Self::Confirmed(ticket),
-                Err(ReadError::NotLeader) => return Err(context.not_leader()),
-                Err(error @ ReadError::NotReady) => return Err(Refusal::NotReady(error.to_string())),
-            },
+            Consistency::LinearizableAtMember if !context.replica.is_leader() => {
+                Self::Asked(ask_leader(context, freshness, effects).ok_or_else(|| context.not_leader())?)
+            }
+            Consistency::Linearizable | Consistency::LinearizableAtMember => {
+                match context.replica.request_read(context.now) {
+                    Ok(ticket) => Self::Confirmed(ticket),
+                    Err(ReadError::NotLeader) => return Err(context.not_leader()),
+                    Err(error @ ReadError::NotReady) => return Err(Refusal::NotReady(error.to_string())),
+                }
+            }
         })
     }
 
@@ -48,16 +61,24 @@ impl Condition {
     #[inline]
     pub(super) fn remove_due(
         self,
-        Context { now, replica, base }: &mut Context<'_>,
+        context: &mut Context<'_>,
         query: &Query<'_>,
         effects: &impl Effects,
     ) -> Result<Option<Self>, Refusal> {
+        let Context { now, replica, base } = context;
         let store = &base.storage.store;
         let time = match self {
             _ if is_on(Mutant::DueKeyShown) => return Ok(None),
             _ if is_on(Mutant::DueKeyOnlyHidden) && matches!(query, Query::Key(_)) => return Ok(None),
             Self::Confirmed(_) if store.expiring_keys() > 0 => {
                 base.members.clocks.time_for_entry(*now, replica, effects)?
+            }
+            Self::Asked(_) if store.expiring_keys() > 0 => {
+                return if may_meet_due_key(context, query, effects) {
+                    Err(context.not_leader())
+                } else {
+                    Ok(None)
+                };
             }
             // The time does not advance for a read, or a scan could meet new due keys for ever. It does follow a
             // clock that jumps back, or the read would remove keys that have got their deadline since.
@@ -70,6 +91,32 @@ impl Condition {
         let index = expiry::remove(*now, replica, base, time, &mut query::due(store, query, time))?;
         Ok(index.map(|index| Self::Removed(Token { term: replica.term(), index }, time)))
     }
+}
+
+/// Lets a read at a follower wait for the leader's answer. Returns `None` if the leader would serve it sooner.
+fn ask_leader(
+    context: &mut Context<'_>,
+    freshness: &Freshness,
+    effects: &impl Effects,
+) -> Option<QuestionTicket> {
+    let version = effects.version_of_link(context.replica.leader()?)?;
+    if version < READ_QUESTION_VERSION || freshness.is_stale(context) {
+        return None;
+    }
+    context.replica.request_follower_read()
+}
+
+/// Whether a read at a follower may meet a key that has expired. Only the leader can remove that (R32).
+fn may_meet_due_key(
+    Context { now, replica, base }: &Context<'_>,
+    query: &Query<'_>,
+    effects: &impl Effects,
+) -> bool {
+    let Some(leader_time) = replica.leader_time() else { return true };
+    // The answer has this node's time, by which no key in it may have expired either.
+    let time = leader_time.max(base.members.clocks.time(*now, effects));
+    let store = &base.storage.store;
+    store.has_due(time) && query::due(store, query, time).next().is_some()
 }
 
 /// The state from which reads are answered.
@@ -90,6 +137,7 @@ impl Source<'_> {
             Condition::Removed(..) => ReadState::Lost,
             _ if self.context.base.members.is_left_behind(replica) => ReadState::Lost,
             Condition::Nothing => ReadState::Ready,
+            Condition::Asked(ticket) => replica.follower_read_state(*ticket),
             Condition::Applied(token) => {
                 // If the entry that the client knows of is lost or in another shard, waiting is useless. The read
                 // then counts as ready, and `position` refuses it.
@@ -108,9 +156,9 @@ impl Source<'_> {
         if !self.context.base.storage.has_keys() {
             return Err(storage::loading());
         }
-        // If other replicas have confirmed that this node leads, it has every committed entry. For any other
-        // read, this node may lack entries that have changed what users may read.
-        if !matches!(condition, Condition::Confirmed(_) | Condition::Removed(..)) {
+        // For a linearizable read, this node has every committed entry. For any other read, it may lack entries
+        // that have changed what users may read.
+        if matches!(condition, Condition::Nothing | Condition::Applied(_)) {
             self.freshness.check_complete(self.context)?;
         }
         let term = |index| replica.terms().term(index);

@@ -1,6 +1,7 @@
 //! Reads that wait for a condition. A linearizable read waits until other replicas have confirmed the leader
-//! (ReadIndex, R21). A session read waits until this node has applied the last entry that the client knows of
-//! (R23). A linearizable read that meets keys past their deadline also waits until they are removed (R32).
+//! (ReadIndex, R21), and at a follower for the leader's answer (R46). A session read waits until this node has applied
+//! the last entry that the client knows of (R23). A linearizable read that meets keys past their deadline also waits
+//! until they are removed (R32).
 //!
 //! Many reads may become ready at once. To bound the memory for answers, a client with a full output buffer
 //! gets no further answers until it has received earlier ones. Its ready reads are held back in a queue of
@@ -132,7 +133,7 @@ impl WaitingReads {
     ) -> Result<(), Refusal> {
         let source = Source { context, freshness };
         // The end of the iteration checks once for all reads that wait for the same confirmation.
-        let joins_others = matches!(condition, Condition::Confirmed(_))
+        let joins_others = matches!(condition, Condition::Confirmed(_) | Condition::Asked(_))
             && self.batches.last().is_some_and(|last| last.condition == condition);
         let state = if joins_others { ReadState::Waiting } else { source.check(&condition) };
         let fits = |bytes_max| {

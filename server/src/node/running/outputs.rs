@@ -12,6 +12,7 @@
 
 use std::fmt::Display;
 
+use quorate_protocol::peer::PeerMessage;
 use quorate_protocol::{Index, entry};
 
 use super::Running;
@@ -70,7 +71,10 @@ impl Running {
                     base.metrics.lag.sent(to, first, now);
                 }
                 let postscript = message.postscript();
-                let message = message.to_wire();
+                let mut message = message.to_wire();
+                if let PeerMessage::ReadIndex(answer) = &mut message {
+                    answer.time = base.members.clocks.time_for_entry(now, &self.replica, effects).ok();
+                }
                 base.metrics.sent.count(&message);
                 effects.send(to, &message, postscript.as_ref());
             }

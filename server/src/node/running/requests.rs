@@ -207,6 +207,10 @@ impl Running {
                 self.vitals.hear_ping(now, requester.timeout());
                 requester.tell(Outcome::Pong, effects);
             }
+            Operation::Staleness => {
+                let is_stale = self.reads.freshness.is_stale(context);
+                requester.tell_result(extension::Outcome::Staleness { is_stale }, effects);
+            }
             Operation::Release => requester.tell_result(extension::Outcome::Release(crate::RELEASE), effects),
             Operation::Timings => {
                 let mut timings = self.vitals.timings(now, &self.replica, base);

@@ -7,7 +7,7 @@
 //! | write, parcel or page in an overload; retry | room in the log; the entry of the earlier try to be applied |
 //! | admission | its entry to be applied, first here and then by the admitted replica |
 //! | change of the members or n | the member's answer at a new address; the change to settle |
-//! | read | the confirmation of the leader, an entry, the removal of due keys, or room in the client's buffer |
+//! | read | the confirmation or the answer of the leader, an entry, the removal of due keys, or room in the client's buffer |
 //! | watch | the next changes |
 //! | step of a shard | its entry to be applied |
 //! | write to a slot that is about to leave | the end of the hold |

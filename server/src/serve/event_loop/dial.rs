@@ -76,6 +76,8 @@ pub(super) struct Link {
     pub(super) stream: Rc<Stream>,
     pub(super) receiver: Receiver,
     pub(super) incarnation: Incarnation,
+    /// The protocol version on which both have agreed.
+    pub(super) version: u16,
 }
 
 /// Why a replica could not be reached.
@@ -368,7 +370,7 @@ async fn shake_hands(
             check_version(node, welcome.version).map_err(AddressError::NotOurs)?;
             event_loop.meet(&identity).map_err(AddressError::NotOurs)?;
             let (address, incarnation) = (remote.to_string(), identity.incarnation);
-            Ok(Link { address, remote, stream, receiver, incarnation })
+            Ok(Link { address, remote, stream, receiver, incarnation, version: welcome.version })
         }
         Some(Ok(Reply::Refused(refusal))) => Err(AddressError::Refused(refusal)),
         _ => Err(AddressError::Malformed),

@@ -31,6 +31,13 @@ use crate::storage::log::{LogCommand, ReadError, Stopped};
 use crate::storage::store::{EndedSnapshot, Store};
 use crate::support::thread_group;
 
+/// A connection on which this node sends to another replica.
+pub(super) struct Peer {
+    pub(super) stream: Rc<Stream>,
+    /// The protocol version on which both have agreed.
+    pub(super) version: u16,
+}
+
 /// The connections, files and threads with which the event loop does what the node asks for.
 pub(super) struct IoEffects {
     /// The time of the current iteration of the event loop.
@@ -42,7 +49,7 @@ pub(super) struct IoEffects {
     pub(super) touched: Vec<(ClientId, Rc<ClientLink>)>,
     pub(super) unsent: UnsentAnswers,
     /// The connections on which this node sends to other replicas.
-    pub(super) peers: BTreeMap<NodeId, Rc<Stream>>,
+    pub(super) peers: BTreeMap<NodeId, Peer>,
     pub(super) accepted: BTreeMap<NodeId, Rc<Stream>>,
     pub(super) checkpoint: Option<CheckpointThread>,
     /// The last checkpoint that this node began and then gave up, because another replica sent it a newer
@@ -113,7 +120,7 @@ impl IoEffects {
             self.unsent.note(&link.stream);
         }
         if !self.gathering.is_holding() {
-            self.peers.values().for_each(|stream| stream.flush(self.now));
+            self.peers.values().for_each(|peer| peer.stream.flush(self.now));
         }
     }
 
@@ -149,8 +156,12 @@ impl IoEffects {
 }
 
 impl Effects for IoEffects {
+    fn version_of_link(&self, to: NodeId) -> Option<u16> {
+        Some(self.peers.get(&to)?.version)
+    }
+
     fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, postscript: Option<&Postscript>) {
-        let Some(stream) = self.peers.get(&to) else { return };
+        let Some(Peer { stream, .. }) = self.peers.get(&to) else { return };
         stream.push(|out| message.encode(postscript, out));
         if stream.waiting() > LINK_BYTES_MAX {
             stream.close();

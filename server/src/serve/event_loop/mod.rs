@@ -75,7 +75,7 @@ use crate::storage::log::Stopped;
 use crate::support::clock::Clock;
 
 use certificate_warnings::CertificateWarnings;
-use effects::{ClientLink, IoEffects, MemberAddresses};
+use effects::{ClientLink, IoEffects, MemberAddresses, Peer};
 use stop_request::DRAIN_TIMEOUT;
 
 pub(crate) use directory_writer::DirectoryWriter;
@@ -407,15 +407,15 @@ impl EventLoop {
         self.handle(self.now(), Event::ClientClosed(client));
     }
 
-    pub(crate) fn add_peer(&self, member: Member, stream: Rc<Stream>) {
-        self.effects.borrow_mut().peers.insert(member.node, stream);
+    pub(crate) fn add_peer(&self, member: Member, stream: Rc<Stream>, version: u16) {
+        self.effects.borrow_mut().peers.insert(member.node, Peer { stream, version });
         self.handle(self.now(), Event::Connected(member));
         self.inbox.wake();
     }
 
     pub(crate) fn remove_peer(&self, node: NodeId) {
-        if let Some(stream) = self.effects.borrow_mut().peers.remove(&node) {
-            stream.close();
+        if let Some(peer) = self.effects.borrow_mut().peers.remove(&node) {
+            peer.stream.close();
         }
         self.handle(self.now(), Event::Disconnected(node));
         self.inbox.wake();

@@ -59,9 +59,9 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
 async fn use_until_lost(event_loop: &EventLoop, dialer: &mut PeerDialer, mut link: Link) {
     let node = dialer.node;
     loop {
-        let Link { address, remote, stream, receiver, incarnation } = link;
+        let Link { address, remote, stream, receiver, incarnation, version } = link;
         tracing::info!(%node, address = %remote, "connected to a node");
-        event_loop.add_peer(Member { node, incarnation }, stream.clone());
+        event_loop.add_peer(Member { node, incarnation }, stream.clone(), version);
         event_loop.note_link(node, LinkState::Up { address: address.clone(), incarnation });
         let dial = async |may_greet: MayGreet<'_>| dialer.dial(event_loop, may_greet).await.ok();
         let replaced = replacement(event_loop, remote, || stream.unacknowledged_for(), dial);

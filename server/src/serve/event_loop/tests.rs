@@ -202,7 +202,7 @@ fn a_replica_that_gets_in_beside_another_incarnation_ends_the_link_to_that_one()
     let replica =
         |incarnation| Member { node: NodeId::try_from(2).unwrap(), incarnation: Incarnation(incarnation) };
     let (_to_first, stream) = connected(&event_loop, []);
-    event_loop.add_peer(replica(1), stream);
+    event_loop.add_peer(replica(1), stream, quorate_protocol::REPLICA_VERSION);
     for (incarnation, stays) in [(1, true), (2, false)] {
         let (_from, stream) = connected(&event_loop, []);
         event_loop.add_accepted_peer(replica(incarnation), &stream);
