@@ -172,7 +172,8 @@ impl Builder {
         self
     }
 
-    /// Which replica answers session and local reads. Default: the one with the lowest latency.
+    /// Which replicas answer reads. [`ReadFrom::Spread`] lets all of them share the reads, also linearizable ones.
+    /// Default: [`ReadFrom::Nearest`].
     pub fn read_from(mut self, read_from: ReadFrom) -> Self {
         self.settings.read_from = read_from;
         self

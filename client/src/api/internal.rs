@@ -24,7 +24,7 @@ pub use super::update::write_batches;
 use super::{CallFuture, Data};
 use crate::cluster::call::{Call, Policy, Target};
 pub use crate::cluster::deadline::{Deadline, within};
-use crate::cluster::shared::PROBE_KEY;
+use crate::cluster::readers::PROBE_KEY;
 use crate::model::credentials::AccessToken;
 pub use crate::model::lock;
 use crate::model::reply::{Records, Reply};

@@ -19,7 +19,7 @@ use crate::cluster::link::Outgoing;
 use crate::cluster::shared::Shared;
 use crate::cluster::trace;
 use crate::model::reply::{Answer, Records, Reply};
-use crate::{Client, Consistency, Entry, Error, Lookup, Lookups};
+use crate::{Client, Consistency, Entry, Error, Lookup, Lookups, ReadFrom};
 
 impl Client {
     /// Reads the value of a key.
@@ -64,15 +64,17 @@ impl Client {
         let slots: Vec<_> = keys.iter().map(|key| slot_of(&key.0)).collect();
         let any = slots.iter().flatten().next().copied();
         let is_in = |part: &Slots, at: usize| slots[at].or(any).is_none_or(|slot| part.contains(slot));
-        let attempt = |shared: Arc<Shared>, part: Slots, consistency, deadline| {
-            let keys: Vec<_> = (0..count).filter(|at| is_in(&part, *at)).map(|at| &*keys[at].0).collect();
-            async move {
-                let (count, keys) = (keys.len(), extension::Keys(keys));
-                let operation = |consistency| extension::Operation::GetMany { consistency, keys, values };
-                match read_at(&shared, consistency, deadline, operation).await? {
-                    Reply::Records(records) if records.found.len() == count => Ok(*records),
-                    _ => Err(Error::BadAnswer),
-                }
+        let is_in = &is_in;
+        let attempt = |shared: Arc<Shared>, part: Slots, consistency, deadline| async move {
+            let keys = || (0..count).filter(|at| is_in(&part, *at)).map(|at| &*keys[at].0);
+            let operation = |consistency| extension::Operation::GetMany {
+                consistency,
+                keys: extension::Keys(keys().collect()),
+                values,
+            };
+            match read_at(&shared, consistency, deadline, operation).await? {
+                Reply::Records(records) if records.found.len() == keys().count() => Ok(*records),
+                _ => Err(Error::BadAnswer),
             }
         };
         let all = slots.iter().flatten().copied().collect();
@@ -94,11 +96,11 @@ pub(super) async fn read_at<O: Outgoing>(
     shared: &Arc<Shared>,
     consistency: Consistency,
     deadline: Deadline,
-    operation: impl FnOnce(request::Consistency) -> O,
+    operation: impl Fn(request::Consistency) -> O,
 ) -> Result<Reply, Error> {
-    let (consistency, to) = consistency.of(shared);
-    let mut call = Call::new(shared, deadline, Policy::Harmless(to));
-    let reply = call.run(&operation(consistency)).await;
+    let (consistency, policy) = consistency.of(shared);
+    let to = policy.target();
+    let reply = Call::new(shared, deadline, policy).read(consistency, operation).await;
     trace::call_ended(shared, to, reply.as_ref().err());
     let reply = reply?;
     reply.token().into_iter().for_each(|token| shared.sessions.note_seen(token.0));
@@ -106,12 +108,19 @@ pub(super) async fn read_at<O: Outgoing>(
 }
 
 impl Consistency {
-    /// Returns the consistency in the form that requests use, and which replicas may answer.
-    pub(crate) fn of(self, shared: &Shared) -> (request::Consistency, Target) {
-        match self {
-            Self::Linearizable => (request::Consistency::Linearizable, Target::Leader),
-            Self::Session => (request::Consistency::Session(shared.sessions.seen()), Target::Any),
-            Self::Local => (request::Consistency::Local, Target::Any),
+    /// Returns the consistency in the form that requests use, and how the read is tried.
+    #[inline]
+    fn of(self, shared: &Shared) -> (request::Consistency, Policy<'static>) {
+        let at_replica = Policy::ReplicaRead { is_linearizable: self == Self::Linearizable };
+        match (self, shared.settings.read_from) {
+            (Self::Linearizable, ReadFrom::Nearest) => {
+                (request::Consistency::Linearizable, Policy::Harmless(Target::Leader))
+            }
+            (Self::Linearizable, ReadFrom::Spread) => {
+                (request::Consistency::LinearizableAtMember, at_replica)
+            }
+            (Self::Session, _) => (request::Consistency::Session(shared.sessions.seen()), at_replica),
+            (Self::Local, _) => (request::Consistency::Local, at_replica),
         }
     }
 }
@@ -175,12 +184,14 @@ impl<'a> Parameters<'a, Lookup> for GetParameters<'a> {
 
     #[inline]
     fn first_try(&self, deadline: Deadline, waker: &Waker) -> Result<FirstTry<'a>, Begun<'a>> {
-        if self.consistency != Consistency::Linearizable {
-            return Err(None);
-        }
-        let (consistency, to) = self.consistency.of(&self.core.shared);
-        let operation = |_| Operation::Get { consistency, key: &self.key.0 };
-        FirstTry::begin(&self.core.shared, deadline, Policy::Harmless(to), operation, waker).map_err(Some)
+        let shared = &self.core.shared;
+        let (consistency, policy) = self.consistency.of(shared);
+        let get = |consistency| Operation::Get { consistency, key: &self.key.0 };
+        let first = match policy.target() {
+            Target::Leader => FirstTry::begin(shared, deadline, policy, |_| get(consistency), waker),
+            Target::Any => FirstTry::begin_at_replica(shared, deadline, consistency, get, waker),
+        };
+        first.map_err(Some)
     }
 
     #[inline]
@@ -229,9 +240,11 @@ impl GetParameters<'_> {
         deadline: Deadline,
         begun: Begun<'_>,
     ) -> Result<Lookup, Error> {
-        let (consistency, to) = consistency.of(shared);
-        let mut call = begun.map_or_else(|| Call::new(shared, deadline, Policy::Harmless(to)), |call| *call);
-        let reply = call.run(&Operation::Get { consistency, key: &self.key.0 }).await;
+        let (consistency, policy) = consistency.of(shared);
+        let to = policy.target();
+        let mut call = begun.map_or_else(|| Call::new(shared, deadline, policy), |call| *call);
+        let reply =
+            call.read(consistency, |consistency| Operation::Get { consistency, key: &self.key.0 }).await;
         trace::call_ended(shared, to, reply.as_ref().err());
         match reply? {
             Reply::Lookup(lookup) => {

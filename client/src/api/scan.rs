@@ -242,8 +242,14 @@ impl Parameters {
         let extended = |consistency| Scan { consistency, range, items_max, reverse, values };
         let reply = match slots {
             Some(slots) => {
-                let operation =
-                    |consistency| ScanSlots { consistency, range, items_max, reverse, values, slots };
+                let operation = |consistency| ScanSlots {
+                    consistency,
+                    range,
+                    items_max,
+                    reverse,
+                    values,
+                    slots: slots.clone(),
+                };
                 read_at(shared, consistency, deadline, operation).await
             }
             // The items of a plain page are smaller, as they have no expiry and no kind.

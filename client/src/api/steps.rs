@@ -234,7 +234,7 @@ impl Outgoing for WriteTry<'_> {
     fn traffic(&self) -> Traffic {
         match self.steps.all() {
             [step @ Step { action: Action::Retime(_), .. }] if step.borrowed().renews_lock() => {
-                Traffic::Renewal
+                Traffic::Urgent
             }
             _ => Traffic::Write,
         }

@@ -1,4 +1,4 @@
-//! The short path of the usual call: a write, or a linearizable read of one key, in a cluster without shards.
+//! The short path of the usual call: a write, or a read of one key, in a cluster without shards.
 //!
 //! Such a call makes a [`FirstTry`], and allocates nothing for it. Anything but the expected result sends it on to
 //! the general path. That is a large boxed future, of which a thousand do not fit into a processor's caches.
@@ -10,10 +10,9 @@ use quorate_protocol::request::Token;
 use super::client::Core;
 use super::{CallFuture, Stage};
 use crate::Error;
-use crate::cluster::call::{Call, FirstTry, Target};
+use crate::cluster::call::{Call, FirstTry};
 use crate::cluster::deadline::Deadline;
 use crate::cluster::in_flight::OpenCall;
-use crate::cluster::trace;
 use crate::model::reply::Answer;
 
 /// The call that the short path has begun in the client's own cluster, if any. The general path must finish it,
@@ -83,8 +82,7 @@ impl<'a, P: Parameters<'a, T>, T> UsualCall<'a, P, T> {
         };
         match P::result(ready!(first.poll(cx))) {
             Ok((result, seen)) => {
-                first.note_seen(&core.shared, seen);
-                trace::call_ended(&core.shared, Target::Leader, None);
+                first.note_result(&core.shared, seen);
                 core.routing.after_plain_call(Ok(seen.term));
                 self.end(Ok(result))
             }

@@ -290,8 +290,8 @@ impl WriteParameters<'_> {
             None => {
                 let policy = match self.policy_now(shared, &deadline) {
                     Some(policy) => policy,
-                    // It must not wait behind other writes for a number, and does no harm if it happens twice.
-                    None if self.operation(false, None).traffic() == Traffic::Renewal
+                    // A renewal must not wait behind other writes for a number, and does no harm if it happens twice.
+                    None if self.operation(false, None).traffic() == Traffic::Urgent
                         && shared.sessions.is_open(self.ack_level()) =>
                     {
                         Policy::Idempotent

@@ -12,6 +12,7 @@ pub(crate) mod driver;
 pub(crate) mod in_flight;
 pub(crate) mod link;
 pub(crate) mod position;
+pub(crate) mod readers;
 pub(crate) mod redial;
 pub(crate) mod retry;
 mod route;

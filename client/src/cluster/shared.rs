@@ -5,12 +5,10 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future;
 use quorate_protocol::handshake::Welcome;
-use quorate_protocol::request::{Consistency, Operation};
 use quorate_protocol::response::{Refusal, Role};
-use quorate_protocol::user;
 use quorate_protocol::{ClusterId, NodeId};
 
-use crate::cluster::deadline::Deadline;
+use crate::cluster::changes::Changes;
 use crate::cluster::driver::{Driver, Tasks};
 use crate::cluster::in_flight::InFlight;
 use crate::cluster::link::{self, ConnectError, Connected, Fitness, Link};
@@ -20,17 +18,9 @@ use crate::cluster::session::Sessions;
 use crate::cluster::{redial, silence, trace};
 use crate::model::error::{Error, LinkError};
 use crate::model::lock;
-use crate::model::reply::{Answer, NodeStatus};
+use crate::model::reply::NodeStatus;
 use crate::model::settings::Settings;
 use crate::runtime::{self, Timer};
-
-/// The time limit of a probe, which checks whether a server that the client avoids is available again. It is
-/// less than the time between two probes.
-pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The key that a client reads to find out how far a node has applied the log. It never exists, and every
-/// client may read it.
-pub(crate) const PROBE_KEY: &[u8] = user::RESERVED;
 
 pub(crate) struct Shared {
     pub(crate) settings: Arc<Settings>,
@@ -39,6 +29,8 @@ pub(crate) struct Shared {
     pub(crate) calls: InFlight,
     pub(crate) leader_log_position: LeaderPosition,
     pub(crate) outage: trace::Outage,
+    /// Tells the reads that wait for the first ping to choose their replica again.
+    pub(super) ping_ended: Changes,
     /// Passes new tasks to the [`Driver`], which runs all background tasks of the client. The
     /// reference is weak, so that it shows when the driver was dropped.
     tasks: Weak<Tasks>,
@@ -124,6 +116,7 @@ impl Shared {
             calls: InFlight::new(),
             leader_log_position: LeaderPosition::default(),
             outage: trace::Outage::default(),
+            ping_ended: Changes::default(),
             tasks: Arc::downgrade(&tasks),
         });
         let driver = Driver::new(tasks, ShutdownTask(shared.clone()).run());
@@ -268,55 +261,19 @@ impl Shared {
         lock(&self.servers).links[index].clone()
     }
 
-    /// Returns the link for a read that any replica may answer. Also probes a server that the client avoids,
-    /// if a probe is due.
-    pub(crate) fn read_link(self: &Arc<Self>) -> Arc<Link> {
-        let now = runtime::now();
-        let read_from = self.settings.read_from;
-        let (index, probe) = self.with_route(|route| {
-            let probe = route
-                .next_probe(now, self.settings.probe_pause)
-                .map(|index| (index, route.was_behind(index)));
-            (route.server_for_read(read_from, now), probe)
-        });
-        if let Some((index, was_behind)) = probe {
-            self.probe(self.link_at(index), was_behind);
+    /// Calls `choose` with the route and its links. Unlike with [`with_route`](Self::with_route), it must not change
+    /// the list of servers or the leader.
+    #[inline]
+    pub(super) fn with_links<T>(self: &Arc<Self>, choose: impl FnOnce(&mut Route, &[Arc<Link>]) -> T) -> T {
+        let mut servers = lock(&self.servers);
+        // A new client has no links until its route is first used.
+        if servers.links.is_empty() {
+            drop(servers);
+            self.with_route(|_| ());
+            servers = lock(&self.servers);
         }
-        self.link_at(index)
-    }
-
-    /// Checks in a background task whether an avoided server is available again, so that no call of the
-    /// application has to find out. If the server does not answer, its connection is closed.
-    ///
-    /// With `was_behind`, the server must also have caught up. It must have applied the last entry that this
-    /// client has seen, and the last entry that the leader has reported as committed.
-    fn probe(self: &Arc<Self>, link: Arc<Link>, was_behind: bool) {
-        let shared = self.clone();
-        self.spawn(async move {
-            // The handshake that is under way already shows whether the server is available.
-            if link.is_dialling() {
-                return;
-            }
-            let seen_token = shared.sessions.seen();
-            let committed_token = shared.leader_log_position.committed();
-            let required_token =
-                if committed_token.index > seen_token.index { committed_token } else { seen_token };
-            let operation = match was_behind {
-                true => Operation::Get { consistency: Consistency::Session(required_token), key: PROBE_KEY },
-                false => Operation::Ping,
-            };
-            let is_available = match link.exchange(&operation, Deadline::after(PROBE_TIMEOUT)).await {
-                // A refusal shows that the server is alive, but not that it has caught up.
-                Ok(Answer::Refused(_)) => !was_behind,
-                // Any reply shows that the server is available. A probe that had to connect first ends
-                // without a reply. That does no harm, because a server that accepts a connection counts as
-                // available, too.
-                answer => matches!(answer, Ok(Answer::Reply(_))),
-            };
-            if is_available {
-                shared.mark_available(&link);
-            }
-        });
+        let Servers { route, links, .. } = &mut *servers;
+        choose(route, links)
     }
 
     /// Asks again and again which nodes the cluster has. An idle client asks, too: otherwise all nodes that it
@@ -351,15 +308,14 @@ impl Shared {
 
     /// Returns the link to the leader. While no leader is known, returns the link to a server that may know
     /// it.
+    #[inline]
     pub(crate) fn leader_link(self: &Arc<Self>) -> Arc<Link> {
-        let servers = lock(&self.servers);
-        if let Some(link) = servers.links.get(servers.route.server_for_leader()) {
-            return link.clone();
-        }
-        drop(servers);
-        // A new client has no links until its route is first used.
-        let index = self.with_route(|route| route.server_for_leader());
-        self.link_at(index)
+        self.with_links(|route, links| links[route.server_for_leader()].clone())
+    }
+
+    /// Whether the server of this link is known to lead.
+    pub(super) fn is_leader(self: &Arc<Self>, link: &Link) -> bool {
+        self.with_links(|route, _| route.leader() == Some(link.server_index))
     }
 
     /// Returns the error for a call that has run out of time without an answer from any server.
@@ -500,9 +456,11 @@ impl Shared {
         self.update_server(link, Route::mark_available);
     }
 
-    /// Notes how long a read took.
-    pub(crate) fn note_read_latency(self: &Arc<Self>, link: &Arc<Link>, latency: Duration) {
-        self.update_server(link, |route, index| route.note_read_latency(index, latency, runtime::now()));
+    /// Like [`mark_available`](Self::mark_available), but cheap if the client does not avoid the server.
+    pub(super) fn note_answered_read(self: &Arc<Self>, link: &Arc<Link>) {
+        if self.with_links(|route, _| route.is_avoided(link.server_index)) {
+            self.mark_available(link);
+        }
     }
 
     pub(crate) fn error_if_all_refused(&self) -> Option<Error> {

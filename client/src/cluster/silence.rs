@@ -13,9 +13,10 @@ use quorate_protocol::response::Refusal;
 
 use crate::cluster::deadline::Deadline;
 use crate::cluster::link::{ConnectError, Connector, Link, PING_TIMEOUT};
+use crate::cluster::readers::{PROBE_KEY, PROBE_TIMEOUT};
 use crate::cluster::redial::{self, Requirement};
 use crate::cluster::route::Route;
-use crate::cluster::shared::{PROBE_KEY, PROBE_TIMEOUT, Shared};
+use crate::cluster::shared::Shared;
 use crate::model::lock;
 use crate::model::reply::Answer;
 use crate::runtime::{self, Timer};

@@ -200,6 +200,9 @@ pub(crate) enum Reply {
     Health(Box<Health>),
     Timings(Box<Timings>),
     Release(Box<str>),
+    Staleness {
+        is_stale: bool,
+    },
     Shard(Box<shard::Answer>),
     Region(Box<quorate_protocol::region::Answer>),
     /// A page of some slots, and the last key that it covers if more follow.
@@ -222,6 +225,7 @@ impl Reply {
             extension::Outcome::Health(health) => Self::Health(health.into()),
             extension::Outcome::Timings(timings) => Self::Timings(timings),
             extension::Outcome::Release(release) => Self::Release(release.into()),
+            extension::Outcome::Staleness { is_stale } => Self::Staleness { is_stale },
             extension::Outcome::Written { receipt, result, found } => match (result.released(), found) {
                 (None, _) => Self::Added(receipt, result),
                 (result, None) => Self::Written(Written { receipt, result }),

@@ -60,17 +60,22 @@ impl Default for Settings {
     }
 }
 
-/// Which replica answers a read that any replica may answer.
+/// Which replicas answer reads. This changes no guarantee.
+///
+/// Of the suitable replicas, the least busy one gets a read. While a client reads, it pings them twice a second in the
+/// background. A replica that is stale, or much slower than the others, gets reads only if there is no better one.
 ///
 /// If a replica hangs or cannot be reached, the reads that discover this are delayed. After that, the replica
 /// gets no reads while another one can answer, until it has answered a probe of the client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub enum ReadFrom {
-    /// The replica with the lowest measured latency.
+    /// The leader answers linearizable reads. Session and local reads go to the nearest replica, and to those that
+    /// are about equally near.
     #[default]
     Nearest,
-    /// All replicas in turn.
+    /// All replicas answer all kinds of reads. For a linearizable read, a follower or learner asks the leader how far
+    /// it must have applied the log.
     Spread,
 }
 
@@ -88,7 +93,8 @@ pub enum WhenFull {
 /// How fresh a read is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Consistency {
-    /// The read sees every write that was committed before the read began. The leader answers.
+    /// The read sees every write that was committed before the read began. The leader answers, or with
+    /// [`ReadFrom::Spread`] any replica.
     ///
     /// If it meets an expired key, the leader first removes that. With a full disk or fewer than n replicas, the read
     /// is then refused as a write would be. The other levels still work, and may show the key.

@@ -12,7 +12,8 @@ use smol::channel::{self, Receiver, Sender};
 
 use crate::cluster::call::{Call, Policy, Target};
 use crate::cluster::deadline::{Deadline, within};
-use crate::cluster::shared::{PROBE_KEY, Shared};
+use crate::cluster::readers::PROBE_KEY;
+use crate::cluster::shared::Shared;
 use crate::model::lock;
 use crate::model::reply::{NodeStatus, Reply};
 use crate::model::settings::Settings;

@@ -71,7 +71,7 @@ impl Call<'_> {
             (Answer::LateSent { silent: true }, _) => self.shared.mark(link, Route::mark_silent),
             // The replica is alive, but has not answered in time. Perhaps it lacks an entry that the read needs, and
             // its refusal is still on the way. So send reads to other replicas.
-            (Answer::LateSent { silent: false }, Policy::Harmless(Target::Any)) => {
+            (Answer::LateSent { silent: false }, policy) if policy.target() == Target::Any => {
                 self.shared.mark(link, Route::mark_slow);
             }
             _ => {}
@@ -95,6 +95,10 @@ impl Call<'_> {
             }
             Answer::LateUnsent => return Err(self.timeout_error()),
             Answer::Closed => return Err(self.attempts.error_or_unknown(Error::Closed)),
+            // A node that does not know reads at members is one that cannot ask its leader.
+            Answer::Refused(Refusal::Unsupported(_)) if self.asks_member() => {
+                TryFailure::Refused(Refusal::NotLeader { leader: None })
+            }
             Answer::Refused(refusal) => TryFailure::Refused(refusal),
             Answer::Uncommitted(appended) => TryFailure::Uncommitted(appended),
             Answer::Unsent(error) | Answer::Unconnected(error) => TryFailure::Unsent(error),
@@ -150,8 +154,8 @@ impl Call<'_> {
     /// Directs the next try to the leader, instead of a replica that may be slow or hang. If the leader has failed,
     /// too, a read may go to any replica again.
     fn update_target(&mut self, failed_link: &Arc<Link>) {
-        // Without discovery, such a read must stay with the servers that the caller has named.
-        if self.shared.settings.is_discovery_enabled {
+        // Without discovery, a read stays with the servers that the caller has named, unless it may need the leader.
+        if self.shared.settings.is_discovery_enabled || self.policy.is_linearizable_at_any() {
             self.has_leader_failed |= Arc::ptr_eq(failed_link, &self.shared.leader_link());
             self.target = if self.has_leader_failed { self.policy.target() } else { Target::Leader };
         }
@@ -203,7 +207,7 @@ impl Call<'_> {
     fn congestion_cause(&self, link: &Link) -> TryFailure {
         match (link.congestion_cause(), &self.policy) {
             // The refusal advises to write less, which does not explain why a read was held.
-            (TryFailure::Refused(_), Policy::Harmless(_)) => TryFailure::Full,
+            (TryFailure::Refused(_), Policy::Harmless(_) | Policy::ReplicaRead { .. }) => TryFailure::Full,
             (failure, _) => failure,
         }
     }

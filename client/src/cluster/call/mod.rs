@@ -13,6 +13,7 @@ mod failure;
 mod first;
 mod opening;
 mod progress;
+mod read;
 mod watch;
 
 use std::borrow::Borrow;
@@ -27,13 +28,13 @@ use quorate_protocol::request::{SessionSequence, Token};
 use crate::cluster::backoff::RetryPauses;
 use crate::cluster::deadline::{Deadline, within};
 use crate::cluster::link::{Link, Outgoing, PendingAnswer};
+use crate::cluster::readers::Purpose;
 use crate::cluster::retry::{Attempts, RetryPolicy, TryFailure};
 use crate::cluster::session::{Opening, SessionSlot};
 use crate::cluster::shared::Shared;
 use crate::cluster::trace::CallTrace;
 use crate::model::error::Error;
 use crate::model::reply::{Answer, Reply};
-use crate::runtime;
 
 use brief::BriefLink;
 use bulk::BulkTimeout;
@@ -57,6 +58,8 @@ pub(crate) enum Target {
 pub(crate) enum Policy<'a> {
     /// The call does no harm if it is carried out twice, such as a read.
     Harmless(Target),
+    /// A read of the application that any replica may answer.
+    ReplicaRead { is_linearizable: bool },
     /// A harmless question to the leader that must not cost it a lasting connection. If a connection has to be
     /// opened, it is closed afterwards. The call fails at once if the server has too many connections.
     Brief,
@@ -71,16 +74,18 @@ pub(crate) enum Policy<'a> {
 }
 
 impl Policy<'_> {
-    fn target(&self) -> Target {
+    #[inline]
+    pub(crate) fn target(&self) -> Target {
         match self {
             Self::Harmless(target) => *target,
+            Self::ReplicaRead { .. } => Target::Any,
             _ => Target::Leader,
         }
     }
 
     fn retry_policy(&self) -> RetryPolicy {
         match self {
-            Self::Harmless(_) | Self::Brief => RetryPolicy::Harmless,
+            Self::Harmless(_) | Self::ReplicaRead { .. } | Self::Brief => RetryPolicy::Harmless,
             Self::Idempotent => RetryPolicy::Idempotent,
             Self::ExactlyOnce(slot) => RetryPolicy::InSession(slot.write_id),
             Self::AtMostOnce | Self::AtMostOnceIfReady => RetryPolicy::Never,
@@ -177,7 +182,7 @@ impl<'a> Call<'a> {
         &mut self,
         operation: &impl Fn(Option<SessionSequence>) -> O,
     ) -> Result<Reply, Error> {
-        let reply = self.run_tries::<O, O>(operation).await?;
+        let reply = self.run_tries::<O, O>(|call| operation(call.policy.stamp())).await?;
         let Some((receipt, is_committed)) = reply.receipt() else {
             return Err(self.attempts.bad_answer());
         };
@@ -192,7 +197,7 @@ impl<'a> Call<'a> {
     /// Makes one try after the other, until one has a result or [`Self::retry_or_end`] ends the call.
     async fn run_tries<O: Outgoing, B: Borrow<O>>(
         &mut self,
-        operation: impl Fn(Option<SessionSequence>) -> B,
+        operation: impl Fn(&Self) -> B,
     ) -> Result<Reply, Error> {
         // The short path may have sent the request, so its answer counts like that of any other try.
         match self.first_try.take().map(|first| *first) {
@@ -202,10 +207,13 @@ impl<'a> Call<'a> {
             None => {}
         }
         loop {
+            if let Some(until) = self.prefer_reader() {
+                self.preferred_link = Some(Box::pin(self.shared.await_reader(until)).await);
+                self.deadline.refresh();
+            }
             let mut link = self.choose_link();
-            let operation = operation(self.policy.stamp());
-            // Latencies serve only to choose among replicas, so calls for the leader save this clock reading.
-            let started_at = (self.target == Target::Any).then(runtime::now);
+            let timed_request = self.begin_read_at(&link);
+            let operation = operation(self);
             // The rare paths are boxed, so that the future stays small for calls that succeed at once.
             let answer = match self.policy {
                 Policy::Brief if !link.is_connected() => {
@@ -222,13 +230,17 @@ impl<'a> Call<'a> {
             }
             match answer.or_else(|error| self.handle_send_error(error))? {
                 Answer::Reply(reply) => {
-                    match (started_at, &reply) {
-                        (Some(started_at), _) => {
-                            self.shared.note_read_latency(&link, runtime::elapsed(started_at))
-                        }
+                    // The answer may be that of a server which was asked earlier, and was silent.
+                    if let Some((server_index, request)) = timed_request
+                        && server_index == link.server_index
+                    {
+                        link.note_timed_answer(request);
+                    }
+                    match (self.target, &reply) {
+                        (Target::Any, _) => self.shared.note_answered_read(&link),
                         // A follower does not redirect this request, so only its status shows who leads.
-                        (None, Reply::Status(status)) => self.shared.note_status(&link, status),
-                        (None, _) => {}
+                        (Target::Leader, Reply::Status(status)) => self.shared.note_status(&link, status),
+                        (Target::Leader, _) => {}
                     }
                     return Ok(reply);
                 }
@@ -351,7 +363,10 @@ impl<'a> Call<'a> {
             Target::Leader => self.shared.leader_link(),
             // Prefer the server that has just accepted a connection for this read, because another server
             // might hang.
-            Target::Any => self.preferred_link.take().unwrap_or_else(|| self.shared.read_link()),
+            Target::Any => {
+                let choose = || self.shared.reader(Purpose::Other, self.deadline.refreshed_at()).link;
+                self.preferred_link.take().unwrap_or_else(choose)
+            }
         }
     }
 }

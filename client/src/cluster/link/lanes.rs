@@ -231,7 +231,7 @@ fn lane_of(traffic: Traffic) -> Option<usize> {
     match traffic {
         Traffic::Write => Some(WRITE_LANE),
         Traffic::Read => Some(READ_LANE),
-        Traffic::Renewal | Traffic::Other => None,
+        Traffic::Urgent | Traffic::Other => None,
     }
 }
 
@@ -283,7 +283,7 @@ impl ConnectionState {
         let lane_index = lane_of(traffic);
         let held_bytes = lane_index.map_or(0, |index| self.lanes.lanes[index].held_bytes);
         // A renewal is exempt, so that the client's own load cannot make it lose a lock.
-        if frame_start + held_bytes >= OUTPUT_BYTES_MAX && traffic != Traffic::Renewal {
+        if frame_start + held_bytes >= OUTPUT_BYTES_MAX && traffic != Traffic::Urgent {
             return Ok(());
         }
         let waits_for_copies = operation.waits_for_copies();

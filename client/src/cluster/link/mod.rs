@@ -13,6 +13,7 @@ mod fitness;
 mod handshake;
 mod lanes;
 mod liveness;
+mod load;
 mod outgoing;
 mod parts;
 mod slots;
@@ -45,6 +46,8 @@ pub(crate) use handshake::{ConnectError, Connected, Connector, ask_for_welcome};
 use lanes::Lanes;
 use liveness::{CALL_CHECK_INTERVAL, Liveness};
 pub(crate) use liveness::{PING_TIMEOUT, TIME_PER_BYTE_MAX};
+use load::LoadMeter;
+pub(crate) use load::TimedRequest;
 pub(crate) use outgoing::{Outgoing, Traffic, encode_extension};
 pub(crate) use parts::Parts;
 pub(crate) use slots::Part;
@@ -72,6 +75,7 @@ pub(crate) struct Link {
     pub(crate) settings: Arc<Settings>,
     pub(crate) redial: Redial,
     state: Mutex<ConnectionState>,
+    load: LoadMeter,
     /// Tells waiting calls to check again: a slot may be free, or the link may refuse calls now.
     slot_freed: Changes,
 }
@@ -124,6 +128,8 @@ struct ConnectionState {
     commit_time: Duration,
     /// The most calls that may be open at once: the client's setting, or the server's limit if that is lower.
     in_flight_max: usize,
+    /// The number of the client's own pings, which do not count towards that limit.
+    ping_slots: usize,
     /// Why there is no connection.
     down_reason: Arc<LinkError>,
     /// When the connection's task must next check deadlines.
@@ -164,6 +170,7 @@ impl ConnectionState {
             lanes: Lanes::new(Duration::ZERO),
             commit_time: Duration::ZERO,
             in_flight_max,
+            ping_slots: 0,
             down_reason,
             wake_at: None,
             is_retired: false,
@@ -201,12 +208,17 @@ impl ConnectionState {
         handshake::attempt_delay(settings) + 2 * self.liveness.round_trip
     }
 
+    /// The number of open calls that count towards `in_flight_max`.
+    fn application_calls(&self) -> usize {
+        self.slots.open_calls().saturating_sub(self.ping_slots)
+    }
+
     fn has_free_slot(&mut self) -> bool {
         if self.reserved_slots > 0 && self.reserved_until <= runtime::now() {
             self.reserved_slots = 0;
         }
         // No call may wait at an abandoned link. It goes on to `take_slot`, which fails.
-        self.slots.open_calls() + self.reserved_slots < self.in_flight_max || self.is_abandoned
+        self.application_calls() + self.reserved_slots < self.in_flight_max || self.is_abandoned
     }
 
     /// The client keeps to the limit by itself, because a server refuses a watch over it as an overload.
@@ -253,6 +265,7 @@ impl Link {
             settings,
             redial: Redial::default(),
             state,
+            load: LoadMeter::default(),
             slot_freed: Changes::default(),
         }
     }
@@ -337,7 +350,7 @@ impl Link {
             return Err(BeginError::BackingOff(state.down_reason.clone()));
         }
         // A renewal is exempt, so that the client's own load cannot make it lose a lock.
-        if !state.has_free_slot() && operation.traffic() != Traffic::Renewal {
+        if !state.has_free_slot() && operation.traffic() != Traffic::Urgent {
             return Err(BeginError::NoFreeSlot);
         }
         // The deadline may have passed before the call's task was polled. Do not send the call in that case,
@@ -378,6 +391,7 @@ impl Link {
         if state.wake_at.is_none_or(|current| wake_at < current) {
             state.wake_at = Some(wake_at);
         }
+        self.load.count(&state);
         let waker = state.driver_to_wake();
         drop(state);
         waker.into_iter().for_each(Waker::wake);
@@ -387,6 +401,7 @@ impl Link {
     fn remove(&self, id: u64) {
         let mut state = lock(&self.state);
         let waker = state.slots.remove(id);
+        self.load.count(&state);
         self.offer_free_slots(state);
         drop(waker);
     }
@@ -408,7 +423,7 @@ impl Link {
 
     /// Reserves free slots for the calls that have waited longest, releases the lock, and tells these calls.
     fn offer_free_slots(&self, mut state: MutexGuard<'_, ConnectionState>) {
-        let free_slots = state.in_flight_max.saturating_sub(state.slots.open_calls() + state.reserved_slots);
+        let free_slots = state.in_flight_max.saturating_sub(state.application_calls() + state.reserved_slots);
         let new_reservations = free_slots.min(state.slot_waiters.saturating_sub(state.reserved_slots));
         // Only the first reserved slot sets the time when the reservation ends. If each further slot
         // postponed that time, slots that no call takes could stay reserved for ever.
@@ -481,7 +496,10 @@ impl<L: Deref<Target = Link> + Unpin> Future for PendingAnswer<L> {
         let waker = match is_last {
             // Free the slot. The calls that wait for a slot need not be woken here: they were already woken
             // when the answer arrived, because this call stopped counting as open then.
-            true => state.slots.remove(self.id),
+            true => {
+                self.link.load.count(&state);
+                state.slots.remove(self.id)
+            }
             false => state.slots.set_waker(self.id, cx.waker()),
         };
         drop(state);

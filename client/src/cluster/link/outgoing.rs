@@ -8,8 +8,8 @@ use quorate_protocol::{extension, frame, region, shard};
 pub(crate) enum Traffic {
     Write,
     Read,
-    /// The renewal of a lock waits neither for a window nor for a slot.
-    Renewal,
+    /// The renewal of a lock, and a ping, wait neither for a window nor for a slot.
+    Urgent,
     /// Other requests are few, and need only a slot.
     Other,
 }
@@ -81,6 +81,7 @@ impl Outgoing for extension::Operation<'_> {
         match self {
             Self::GetMany { .. } | Self::Scan { .. } | Self::ScanSlots { .. } => Traffic::Read,
             Self::Write { .. } => Traffic::Write,
+            Self::Staleness => Traffic::Urgent,
             Self::Region(request) => match **request {
                 region::Request::Get(_) => Traffic::Read,
                 region::Request::Step(region::Step::Put(_)) => Traffic::Write,

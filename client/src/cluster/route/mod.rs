@@ -26,6 +26,7 @@
 
 mod choice;
 mod nodes;
+mod readers;
 mod refusals;
 
 use std::sync::Arc;
@@ -36,13 +37,14 @@ use quorate_protocol::{ClusterId, NodeId};
 
 use crate::cluster::link::Fitness;
 use crate::model::error::Error;
-use crate::model::settings::ReadFrom;
 use crate::runtime;
+use readers::{Candidate, Pinged};
+pub(crate) use readers::{Confidence, Load, PING_TIMEOUT};
 
 const SERVERS_MAX: usize = 64;
 
-/// How long a measured latency is valid, and how long an avoided server is not asked where the leader is.
-const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(5);
+/// How long an avoided server is not asked where the leader is.
+const AVOIDED_FOR: Duration = Duration::from_secs(5);
 
 /// After this many failed connections in a row, the client also tries the address that the cluster reports
 /// for the node. A single failure may be just a broken connection.
@@ -67,8 +69,9 @@ struct Server {
     is_dedicated: bool,
     /// Whether the server's last answer to a handshake had no cluster id.
     is_unformed: bool,
-    /// The latency of the server's answers, and when it was last measured.
-    latency: Option<(Duration, Instant)>,
+    pinged: Option<Pinged>,
+    /// When the server's next ping is due; none if at once.
+    next_ping_at: Option<Instant>,
     /// When the client began to avoid the server, or has last probed it since then. None while the server is
     /// available.
     avoided_at: Option<Instant>,
@@ -103,8 +106,10 @@ pub(crate) struct Route {
     leader_address: String,
     /// The server to try while no leader is known.
     search_cursor: usize,
-    /// The next server for [`ReadFrom::Spread`].
+    /// The next server for [`ReadFrom::Spread`](crate::ReadFrom::Spread).
     spread_cursor: usize,
+    /// Empty between two reads. It saves each of them an allocation.
+    candidates: Vec<Candidate>,
     /// The servers that calls have skipped, and that the client has yet to dial.
     pending_dials: Vec<usize>,
 }
@@ -122,7 +127,8 @@ impl Server {
             is_unreachable: false,
             is_dedicated: false,
             is_unformed: false,
-            latency: None,
+            pinged: None,
+            next_ping_at: None,
             avoided_at: None,
             was_behind: false,
             refusal: None,
@@ -133,8 +139,7 @@ impl Server {
     }
 
     fn is_recently_avoided(&self, now: Instant) -> bool {
-        self.avoided_at
-            .is_some_and(|avoided_at| now.saturating_duration_since(avoided_at) < MEASUREMENT_AGE_MAX)
+        self.avoided_at.is_some_and(|avoided_at| now.saturating_duration_since(avoided_at) < AVOIDED_FOR)
     }
 
     /// Whether the cluster itself has reported the node at this address. Otherwise the address is one that
@@ -171,6 +176,7 @@ impl Route {
             leader_address: String::new(),
             search_cursor: 0,
             spread_cursor: 0,
+            candidates: Vec::new(),
             pending_dials: Vec::new(),
         };
         addresses.iter().for_each(|address| route.add_named_server(address));
@@ -224,14 +230,6 @@ impl Route {
         self.leader.unwrap_or(self.search_cursor)
     }
 
-    /// Returns the position of the server for a read that any replica may answer.
-    pub(crate) fn server_for_read(&mut self, policy: ReadFrom, now: Instant) -> usize {
-        match policy {
-            ReadFrom::Nearest => self.nearest_server(now),
-            ReadFrom::Spread => self.next_spread_server(),
-        }
-    }
-
     /// Returns the positions of all servers that may answer reads. Those that the client avoids come last,
     /// beginning with the one that it has avoided for longest.
     pub(crate) fn readers(&self) -> Vec<usize> {
@@ -247,7 +245,11 @@ impl Route {
     }
 
     fn is_readable(&self, index: usize) -> bool {
-        self.may_answer_reads(index) && self.servers[index].avoided_at.is_none()
+        !self.is_avoided(index) && self.may_answer_reads(index)
+    }
+
+    pub(crate) fn is_avoided(&self, index: usize) -> bool {
+        self.servers[index].avoided_at.is_some()
     }
 
     fn may_answer_reads(&self, index: usize) -> bool {
@@ -291,36 +293,6 @@ impl Route {
         std::mem::take(&mut self.pending_dials)
     }
 
-    fn nearest_server(&mut self, now: Instant) -> usize {
-        let is_stale = |server: &Server| {
-            server.latency.is_none_or(|(_, measured_at)| {
-                now.saturating_duration_since(measured_at) >= MEASUREMENT_AGE_MAX
-            })
-        };
-        // If a server's latency is unknown or too old, one read goes there to measure it.
-        let stale_index = self.available_readers().find(|index| is_stale(&self.servers[*index]));
-        if let Some(index) = stale_index {
-            let latency = self.servers[index].latency.map_or(Duration::MAX, |(latency, _)| latency);
-            // Renewing the time now keeps further reads from following, in case the server hangs. An unmeasured server
-            // ranks last until it answers.
-            self.servers[index].latency = Some((latency, now));
-            return index;
-        }
-        let latency = |index: &usize| self.servers[*index].latency.map(|(latency, _)| latency);
-        self.available_readers().min_by_key(latency).unwrap_or_else(|| self.longest_avoided_server())
-    }
-
-    fn next_spread_server(&mut self) -> usize {
-        for _ in 0..self.servers.len() {
-            let index = self.spread_cursor % self.servers.len();
-            self.spread_cursor = index + 1;
-            if self.is_readable(index) {
-                return index;
-            }
-        }
-        self.longest_avoided_server()
-    }
-
     fn is_read_candidate(&self, server: &Server) -> bool {
         self.is_discovery_enabled || server.is_named_by_caller
     }
@@ -335,18 +307,6 @@ impl Route {
             .unwrap_or_else(|| self.server_for_leader())
     }
 
-    /// Notes the latency of an answered read.
-    pub(crate) fn note_read_latency(&mut self, index: usize, sample: Duration, now: Instant) {
-        let server = &mut self.servers[index];
-        let latency = match server.latency {
-            // The weight of 1/8 is that of TCP's smoothed round trip. `Duration::MAX` stands for no measurement.
-            Some((average, _)) if average != Duration::MAX => (average * 7 + sample) / 8,
-            _ => sample,
-        };
-        server.latency = Some((latency, now));
-        server.avoided_at = None;
-    }
-
     /// Notes that a server has accepted the client. Fails if the server belongs to another cluster than the
     /// first server that accepted the client.
     pub(crate) fn note_welcome(&mut self, index: usize, welcome: &Welcome) -> Result<(), HelloRefusal> {
@@ -359,6 +319,7 @@ impl Route {
         let was_skipped = self.servers[index].is_unreachable || self.is_hidden(index);
         let server = &mut self.servers[index];
         server.was_reached = true;
+        server.forget_pings();
         let is_same_node = server.last_node.replace(welcome.node).is_none_or(|node| node == welcome.node);
         server.cluster = welcome.cluster_id;
         server.is_unformed = welcome.cluster_id.is_none();

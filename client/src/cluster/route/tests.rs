@@ -4,6 +4,7 @@ use quorate_protocol::handshake::Limits;
 use quorate_protocol::response::Refusal;
 
 use super::*;
+use crate::ReadFrom;
 use crate::cluster::link::Fitness::{AcceptsAny, NoLeader, Refuses, Serves, ShardWaits, Unready};
 
 fn node(id: u8) -> NodeAddress {
@@ -25,6 +26,10 @@ fn welcome(id: u8, leader: Option<u8>, nodes: &[u8]) -> Welcome {
 
 fn route(addresses: &[&str]) -> Route {
     Route::new(&addresses.iter().map(|address| (*address).to_owned()).collect::<Vec<_>>(), true)
+}
+
+fn reader(route: &mut Route, policy: ReadFrom, now: Instant) -> usize {
+    route.server_for_read(policy, now, |_| Load::default()).index
 }
 
 fn address_of(route: &Route, index: usize) -> &str {
@@ -240,40 +245,23 @@ fn a_server_whose_address_is_named_is_otherwise_asked_again_only_after_the_other
 }
 
 #[test]
-fn reads_go_to_the_fastest_and_now_and_then_to_the_others() {
-    let mut route = route(&["a:1", "b:1", "c:1"]);
-    let now = Instant::now();
-    let first: Vec<_> = (0..3).map(|_| route.server_for_read(ReadFrom::Nearest, now)).collect();
-    assert_eq!(first, [0, 1, 2], "each is measured");
-    for (index, ms) in [(0, 5), (1, 2), (2, 9)] {
-        route.note_read_latency(index, Duration::from_millis(ms), now);
-    }
-    assert_eq!(route.server_for_read(ReadFrom::Nearest, now), 1);
-    route.note_connection_loss(1, None, now);
-    assert_eq!(route.server_for_read(ReadFrom::Nearest, now), 0);
-    let later = now + MEASUREMENT_AGE_MAX;
-    let again: Vec<_> = (0..3).map(|_| route.server_for_read(ReadFrom::Nearest, later)).collect();
-    assert_eq!(again, [0, 2, 0], "each is measured again but the one that was lost");
-}
-
-#[test]
 fn a_server_that_was_lost_is_probed_now_and_then_and_gets_reads_when_it_is_back() {
     let mut route = route(&["a:1", "b:1"]);
     let lost = Instant::now();
     route.note_connection_loss(0, None, lost);
-    assert_eq!(route.next_probe(lost, MEASUREMENT_AGE_MAX), None, "it has just been found out");
+    assert_eq!(route.next_probe(lost, AVOIDED_FOR), None, "it has just been found out");
     let reads = |route: &mut Route, now| {
-        [ReadFrom::Nearest, ReadFrom::Spread].map(|read_from| route.server_for_read(read_from, now))
+        [ReadFrom::Nearest, ReadFrom::Spread].map(|read_from| reader(route, read_from, now))
     };
     for round in 1..3 {
-        let now = lost + MEASUREMENT_AGE_MAX * round;
-        assert_eq!(route.next_probe(now, MEASUREMENT_AGE_MAX), Some(0));
-        assert_eq!(route.next_probe(now, MEASUREMENT_AGE_MAX), None, "one at a time");
+        let now = lost + AVOIDED_FOR * round;
+        assert_eq!(route.next_probe(now, AVOIDED_FOR), Some(0));
+        assert_eq!(route.next_probe(now, AVOIDED_FOR), None, "one at a time");
         assert_eq!(reads(&mut route, now), [1, 1]);
     }
     route.mark_available(0);
-    assert_eq!(reads(&mut route, lost + MEASUREMENT_AGE_MAX * 2), [0, 0]);
-    assert_eq!(route.next_probe(lost + MEASUREMENT_AGE_MAX * 9, MEASUREMENT_AGE_MAX), None);
+    assert_eq!(reads(&mut route, lost + AVOIDED_FOR * 2), [0, 0]);
+    assert_eq!(route.next_probe(lost + AVOIDED_FOR * 9, AVOIDED_FOR), None);
 }
 
 #[test]
@@ -281,11 +269,11 @@ fn reads_that_have_nowhere_else_to_go_show_that_a_server_is_back() {
     let mut route = route(&["a:1", "b:1"]);
     let now = Instant::now();
     route.note_connection_loss(1, None, now);
-    route.note_connection_loss(0, None, now + MEASUREMENT_AGE_MAX);
+    route.note_connection_loss(0, None, now + AVOIDED_FOR);
     for read_from in [ReadFrom::Nearest, ReadFrom::Spread] {
-        assert_eq!(route.server_for_read(read_from, now), 1, "the one that was lost first");
+        assert_eq!(reader(&mut route, read_from, now), 1, "the one that was lost first");
     }
-    route.note_read_latency(0, Duration::from_millis(1), now);
+    route.mark_available(0);
     assert_eq!(route.available_readers().collect::<Vec<_>>(), [0]);
 }
 
@@ -295,10 +283,10 @@ fn without_discovery_only_the_leader_is_found() {
     route.note_welcome(0, &welcome(1, Some(3), &[1, 2, 3])).unwrap();
     assert_eq!(address_of(&route, route.server_for_leader()), "host3:7401");
     let now = Instant::now();
-    assert_eq!(route.server_for_read(ReadFrom::Nearest, now), 0);
+    assert_eq!(reader(&mut route, ReadFrom::Nearest, now), 0);
     route.note_connection_loss(0, None, now);
-    assert_eq!(route.server_for_read(ReadFrom::Nearest, now), 0, "there is no other");
-    assert_eq!(route.server_for_read(ReadFrom::Spread, now), 0);
+    assert_eq!(reader(&mut route, ReadFrom::Nearest, now), 0, "there is no other");
+    assert_eq!(reader(&mut route, ReadFrom::Spread, now), 0);
 }
 
 #[test]
@@ -310,15 +298,6 @@ fn a_server_of_another_cluster_of_the_same_name_is_refused() {
     let refusal = HelloRefusal::OtherFormation(ClusterId([2; 16]));
     assert_eq!(route.note_reported_nodes(&of(2)), Err(refusal.clone()));
     assert_eq!(route.note_welcome(1, &of(2)), Err(refusal));
-}
-
-#[test]
-fn spread_reads_go_round() {
-    let mut route = route(&["a:1", "b:1", "c:1"]);
-    let now = Instant::now();
-    route.note_connection_loss(1, None, now);
-    let all: Vec<_> = (0..4).map(|_| route.server_for_read(ReadFrom::Spread, now)).collect();
-    assert_eq!(all, [0, 2, 0, 2]);
 }
 
 #[test]
