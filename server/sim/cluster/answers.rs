@@ -207,6 +207,7 @@ impl Cluster {
                         .collect(),
                 };
                 self.check_linearizable(asked.arrived, (host, index), &covered, &read.items);
+                self.count_read_at_member(host, read);
             }
             Consistency::Session(seen) => {
                 assert!(
@@ -218,6 +219,15 @@ impl Cluster {
             }
             Consistency::Local => {}
         }
+    }
+
+    /// Counts a linearizable read if another node than the leader has answered it (R46).
+    fn count_read_at_member(&self, host: Host, read: &Read<'_>) {
+        let Some(replica) = self.machines[host].replica().filter(|replica| !replica.is_leader()) else { return };
+        count(if replica.is_voting() { Happened::ReadsAtFollowers } else { Happened::ReadsAtLearners });
+        count_if(!replica.members().is_settled(replica.commit()), Happened::ReadsAtMembersDuringChanges);
+        let may_expire = read.items.iter().any(|item| item.record.deadline.is_some());
+        count_if(may_expire, Happened::ReadsAtMembersOfExpiringKeys);
     }
 
     /// The result of a read must be what the keys held after the entry that its token names.

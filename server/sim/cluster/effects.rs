@@ -20,7 +20,7 @@ impl Cluster {
         effects.iter().for_each(|effect| self.check_effect(host, effect));
         if self.oracle.last() > committed {
             self.check_commit();
-            self.during_faults(0, Self::read_at_former_leaders);
+            self.during_faults(0, Self::read_in_former_terms);
         }
         // These checks need all applied entries, and a node reports an entry only after it has answered the client.
         for effect in effects {
@@ -39,6 +39,9 @@ impl Cluster {
                 let (said, postscript) = PeerMessage::parse(message).expect("what a node sends can be read");
                 self.check_said(host, host_of(to), &said);
                 self.rounds.said(host, host_of(to), &said);
+                if let PeerMessage::ReadIndex(_) = said {
+                    self.read_indexes.insert((host_of(to), host), now());
+                }
                 if let Some(Postscript::Checksums { samples, .. }) = postscript {
                     count_if(samples.len() > 1, Happened::Comparisons);
                 }

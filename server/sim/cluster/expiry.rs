@@ -2,7 +2,8 @@
 //! entries that there are, whatever times they have, and does not miss one that no leader has appended.
 //!
 //! - The time in an entry or an answer is the one that its node goes by (`clocks`).
-//! - A linearizable read shows no key that was due when the read arrived.
+//! - A linearizable read shows no key that was due when the read arrived. At a follower, that holds by its own
+//!   time and by its leader's.
 //! - A version of a key that a client has found gone never comes back.
 //! - No key expires early, and a healed cluster leaves no expired key.
 
@@ -63,7 +64,7 @@ impl Cluster {
     }
 
     /// Checks what a linearizable read has `found` of the keys that it `covers`, after the entry
-    /// `index`. It `arrived` at the leader `from`. A clock that has jumped back since counts with its lowest time.
+    /// `index`. It `arrived` at the node `from`.
     pub(super) fn check_linearizable(
         &mut self,
         arrived: Moment,
@@ -71,7 +72,7 @@ impl Cluster {
         covers: &[Vec<u8>],
         found: &[Item<'_>],
     ) {
-        let time = self.machines[from].clock.used_since(arrived).min().expect("it has answered in a turn");
+        let time = self.time_of_read(arrived, from);
         for Item { key, record } in found {
             // The older form of an answer has no expiries.
             let deadline = record.deadline.or_else(|| self.oracle.keys.get(key, record.revision)?.deadline);
@@ -89,6 +90,20 @@ impl Cluster {
                 count(Happened::ReadsOfDueKeys);
             }
         }
+    }
+
+    /// The time by which a linearizable read must show no due key. A clock that has jumped back since the read
+    /// `arrived` counts with its lowest time. Of the leaders that have answered a follower since, any may have served
+    /// the read.
+    fn time_of_read(&self, arrived: Moment, host: Host) -> Timestamp {
+        let time_of = |host: Host| self.machines[host].clock.used_since(arrived).min();
+        let own = time_of(host).expect("it has answered in a turn");
+        if self.machines[host].replica().is_some_and(|replica| replica.is_leader()) {
+            return own;
+        }
+        let answers = self.read_indexes.iter().filter(|((to, _), sent)| *to == host && **sent >= arrived);
+        let of_leader = answers.filter_map(|((_, leader), _)| time_of(*leader)).min();
+        of_leader.map_or(own, |time| time.max(own))
     }
 
     /// Checks what the conditions of a write that `began` have found in entry `index`.

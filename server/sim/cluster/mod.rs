@@ -68,7 +68,7 @@ use quorate_protocol::{Index, NodeId};
 use super::world::faults::Fault;
 use super::world::network::Host;
 use super::world::plan::Plan;
-use super::world::seed::{micros, note};
+use super::world::seed::{Moment, micros, note};
 use super::world::{self, Notice, Scenario, World};
 use crate::node::ClientId;
 use crate::replica::Replica;
@@ -93,6 +93,8 @@ struct Checks {
     workload: Workload,
     oracle: Oracle,
     rounds: Rounds,
+    /// When each node was last sent the index for its reads, by node and leader (R46).
+    read_indexes: BTreeMap<(Host, Host), Moment>,
     gone: Gone,
     /// The requests that have reached a node and have no last answer, by connection and id.
     asked: BTreeMap<(ClientId, u64), Asked>,

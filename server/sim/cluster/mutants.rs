@@ -5,6 +5,8 @@
 //!
 //! - `UncommittedLogSent`: a read must outlast two changes of leader, and its result must fit the log of the
 //!   second one (`replica/tests/late_answers.rs`).
+//! - `AnswerOfEarlierProcess`: an answer must outlast a restart, and meet a question with no higher number
+//!   (`replica/tests/read_questions.rs`, and the model).
 //! - `AdmitsWhileHandingOver`: it only costs less than a second without a leader
 //!   (`replica/tests/successors.rs`).
 //! - `StandsUnasked`: only a leader of release 0.1.7 asks for a count of pre-votes
@@ -40,6 +42,9 @@ pub(super) const MUTANTS: &[(Mutant, Option<u64>)] = &[
     (Mutant::ElectionWithoutMajority, Some(3)),
     (Mutant::ReadConfirmedByTooFew, None),
     (Mutant::ReadJoinsRunningRound, None),
+    (Mutant::FollowerReadsWithoutAsking, Some(0)),
+    (Mutant::FollowerReusesAnswer, Some(0)),
+    (Mutant::AnyAskerConfirms, None),
     (Mutant::ReadBeforeNoop, None),
     (Mutant::CorruptCountedAsAbsent, None),
     (Mutant::DamageCutAsTorn, None),

@@ -32,11 +32,13 @@ impl Cluster {
     }
 
     /// Clients soon leave a leader that has a successor. But only a read after the successor's commit can be stale.
-    pub(super) fn read_at_former_leaders(&mut self) {
+    /// The same holds for the nodes that still follow the former leader.
+    pub(super) fn read_in_former_terms(&mut self) {
         let term = self.oracle.term(self.oracle.last());
-        let former = self.replicas().filter(|(_, replica)| replica.is_leader() && replica.term() < term);
-        for host in Vec::from_iter(former.map(|(host, _)| host)) {
-            self.ask(host, 1000, Operation::Get { consistency: Consistency::Linearizable, key: b"key 0" });
+        let former = self.replicas().filter(|(_, replica)| replica.leader().is_some() && replica.term() < term);
+        for (host, is_leader) in Vec::from_iter(former.map(|(host, replica)| (host, replica.is_leader()))) {
+            let consistency = if is_leader { Consistency::Linearizable } else { Consistency::LinearizableAtMember };
+            self.ask(host, 1000, Operation::Get { consistency, key: b"key 0" });
         }
     }
 

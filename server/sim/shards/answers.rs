@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use quorate_protocol::extension::{self, Record};
 use quorate_protocol::parse;
-use quorate_protocol::request::{self, Range, RangeEnd, Token};
+use quorate_protocol::request::{self, Consistency, Range, RangeEnd, Token};
 use quorate_protocol::response::{Outcome, Refusal, Versioned};
 use quorate_protocol::shard::Slots;
 
@@ -61,10 +61,21 @@ impl World {
             }
         } else if let Some((token, slots)) = self.check_read(&request, answer) {
             self.oracle.check_token(token, &slots);
+            if self.is_linearizable_at_follower(host, &request) {
+                count("linearizable reads at followers");
+                let is_moving = !self.oracle.moving.common(&slots).is_empty();
+                count_if(is_moving, "linearizable reads of moving slots at followers");
+            }
             for tag in tags_in(&slots) {
                 self.oracle.reads[tag].extend(reader.map(|reader| (now(), reader, token.index)));
             }
         }
+    }
+
+    fn is_linearizable_at_follower(&self, host: Host, request: &[u8]) -> bool {
+        let operation = Request::parse(request).unwrap().operation;
+        matches!(operation, Operation::Read { consistency: Consistency::LinearizableAtMember, .. })
+            && self.machines[host].replica().is_some_and(|replica| !replica.is_leader())
     }
 
     fn check_refusal(&mut self, host: Host, request: &Rc<[u8]>, refusal: &Refusal) {
@@ -78,7 +89,10 @@ impl World {
                 count("writes that are sent on");
                 self.sent_on.entry(shard).or_default().push(request.clone());
             }
-            Operation::Read { .. } => count("reads that are sent on"),
+            Operation::Read { .. } => {
+                count("reads that are sent on");
+                count_if(self.is_linearizable_at_follower(host, request), "linearizable reads that followers send on");
+            }
             Operation::Watch { owned: None, .. } => count("watches that see the division"),
             _ => {}
         }

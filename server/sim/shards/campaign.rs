@@ -24,6 +24,7 @@ const COMMON_EVENTS: &[&str] = &[
     LATE_COPIES,
     "writes that are sent on",
     "reads that are sent on",
+    "linearizable reads at followers",
     "merged pages",
     "departures that watches follow",
 ];
@@ -50,6 +51,8 @@ const EVENTS: &[&str] = &[
     "receipts of progress",
     "expiries in slots that have moved",
     "linearizable reads",
+    "linearizable reads of moving slots at followers",
+    "linearizable reads that followers send on",
     "session reads",
     "local reads",
     "reads at a former owner",
@@ -60,10 +63,12 @@ const EVENTS: &[&str] = &[
     "watches that continue after a position",
 ];
 
-const MUTANTS: [(Mutant, Option<u64>); 15] = [
+const MUTANTS: [(Mutant, Option<u64>); 17] = [
     (Mutant::ReleaseWithoutHold, Some(9)),
     (Mutant::WriteCheckedOnlyOnArrival, Some(6)),
     (Mutant::ReadCheckedOnlyOnArrival, Some(3)),
+    (Mutant::FollowerReadsWithoutAsking, Some(0)),
+    (Mutant::FollowerReusesAnswer, Some(0)),
     (Mutant::MovedNotRemembered, Some(10)),
     (Mutant::OwnershipBeforeSession, Some(22)),
     (Mutant::OffsetNotRaised, Some(4)),

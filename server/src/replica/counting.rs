@@ -114,6 +114,9 @@ impl Replica {
 
     /// Whether this node and one follower are a read quorum.
     pub(super) fn is_read_quorum_with(&self, leader: &Leader, node: NodeId) -> bool {
+        if is_on(Mutant::AnyAskerConfirms) {
+            return true;
+        }
         let follower = leader.followers.get(&node);
         self.voters_by_group().all(|(group, voters)| {
             let has_follower = follower.is_some_and(|follower| follower.groups.contains(group));

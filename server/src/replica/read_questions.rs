@@ -32,36 +32,36 @@ const PENDING_MAX: usize = 1024;
 pub(crate) struct QuestionTicket(u64);
 
 /// The questions that this node has asked. Their numbers rise for as long as its process runs.
-#[derive(Clone, Hash, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Questions {
     /// Whether a read waits for the next question.
-    is_wanted: bool,
+    pub(super) is_wanted: bool,
     /// The last number that was used.
-    last: u64,
+    pub(super) last: u64,
     /// The questions whose reads may still wait, oldest first. Those with an index come first.
-    open: VecDeque<OpenQuestion>,
+    pub(super) open: VecDeque<OpenQuestion>,
     /// The reads up to this number are ready.
-    ready: u64,
+    pub(super) ready: u64,
     /// The reads up to this number are given up, unless they are ready.
-    given_up: u64,
+    pub(super) given_up: u64,
     /// The leader's time in its last answer.
     leader_time: Option<Timestamp>,
 }
 
-#[derive(Clone, Copy, Hash, Debug)]
-struct OpenQuestion {
-    number: u64,
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OpenQuestion {
+    pub(super) number: u64,
     asked_at: Time,
     /// The leader's answer.
-    index: Option<Index>,
+    pub(super) index: Option<Index>,
 }
 
 /// A question that this leader has not answered yet.
-#[derive(Clone, Copy, Hash, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct PendingQuestion {
-    from: NodeId,
-    question: ReadQuestion,
-    ticket: ReadTicket,
+    pub(super) from: NodeId,
+    pub(super) question: ReadQuestion,
+    pub(super) ticket: ReadTicket,
 }
 
 impl OpenQuestion {
@@ -152,7 +152,7 @@ impl Replica {
     /// Handles the leader's answer. It also serves the reads of earlier questions, whose answers may be lost.
     pub(super) fn receive_read_index(&mut self, answer: &ReadIndex) {
         // An answer for an earlier process of this node is older than all its reads.
-        if answer.question.process != self.settings.election_seed {
+        if answer.question.process != self.settings.election_seed && !is_on(Mutant::AnswerOfEarlierProcess) {
             return;
         }
         let questions = &mut self.questions;

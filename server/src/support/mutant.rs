@@ -39,6 +39,10 @@ pub(crate) enum Mutant {
     FollowerReadsWithoutAsking,
     /// A follower answers a linearizable read by a question that it had sent before the read arrived.
     FollowerReusesAnswer,
+    /// A leader takes any question as its confirmation, although it and the asker are no read quorum.
+    AnyAskerConfirms,
+    /// A follower accepts the answer to a question that it had sent before its restart.
+    AnswerOfEarlierProcess,
     /// A leader answers reads too early: the no-op of its term is not committed yet.
     ReadBeforeNoop,
     /// A replica with a damaged log tells the others where its log ends, although it may have lost later

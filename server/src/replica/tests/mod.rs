@@ -1,8 +1,8 @@
 //! Tests of the replication core:
 //!
 //! - tests of one or a few replicas: [`commit`], [`configuration`], [`feeding`], [`follower`],
-//!   [`late_answers`], [`obstacles`], [`leadership`], [`repair`], [`slow_disks`], [`slow_lines`],
-//!   [`split_votes`], [`successors`], [`transfer`];
+//!   [`late_answers`], [`obstacles`], [`leadership`], [`read_questions`], [`read_rounds`], [`repair`],
+//!   [`slow_disks`], [`slow_lines`], [`split_votes`], [`successors`], [`transfer`];
 //! - scripts of commands with the resulting actions: [`scripts`];
 //! - every possible event in a small cluster: [`model`].
 //!
@@ -17,6 +17,7 @@ mod late_answers;
 mod leadership;
 mod model;
 mod obstacles;
+mod read_questions;
 mod read_rounds;
 mod repair;
 mod scripts;
@@ -32,10 +33,26 @@ use quorate_protocol::entry::{self, Payload};
 use quorate_protocol::request::{Mutation, Write};
 use quorate_protocol::{Incarnation, Index, Leadership, Member, NodeId, Quorums, Term};
 
-use super::{Durable, Input, Membership, Output, ReadState, Recovered, Replica, Settings, Time};
+use super::{Durable, Input, Membership, Output, QuestionTicket, ReadState, ReadTicket, Recovered, Replica, Settings, Time};
 
 const HEARTBEAT: Duration = Duration::from_millis(50);
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// What a linearizable read waits for: a leader for its confirmation, and a follower for its leader's answer.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+enum Ticket {
+    Confirmation(ReadTicket),
+    Answer(QuestionTicket),
+}
+
+impl Ticket {
+    fn state(self, replica: &Replica) -> ReadState {
+        match self {
+            Self::Confirmation(ticket) => replica.read_state(&ticket),
+            Self::Answer(ticket) => replica.follower_read_state(ticket),
+        }
+    }
+}
 
 fn node(id: u8) -> NodeId {
     NodeId::try_from(id).unwrap()

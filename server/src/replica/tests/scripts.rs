@@ -28,6 +28,7 @@
 //! work [1 ...]                 these nodes, or all, do one read of the log and one step of a checkpoint
 //! propose 1 value              a client writes to node 1
 //! read 1                       a client reads from node 1, linearizably
+//! follower-read 2              the same at a follower or learner
 //! hand-over 1 [2]              node 1 transfers its leadership, to node 2 or to any node
 //! admit 1 3                    leader 1 admits the new disk of node 3
 //! disk 1 stalled|full|fine     changes the state of a disk
@@ -48,7 +49,7 @@ use goldenscript::{ArgumentConsumer, Command, Context, Runner};
 use quorate_protocol::peer::{CheckpointAck, CheckpointChunk, Inquire, PeerMessage, Position, TimeoutNow};
 use quorate_protocol::response::Obstacle;
 
-use super::super::{Message, ReadState, ReadTicket};
+use super::super::{Message, ReadState};
 use super::cluster::{Cluster, LONG};
 use super::*;
 use crate::support::mutant::{Mutant, finds};
@@ -61,7 +62,7 @@ struct Script {
     /// The messages that are held back, by link.
     held: BTreeMap<(u8, u8), Vec<Message>>,
     /// The waiting reads: (number, node, ticket).
-    reads: Vec<(usize, u8, ReadTicket)>,
+    reads: Vec<(usize, u8, Ticket)>,
     reads_asked: usize,
 }
 
@@ -151,8 +152,12 @@ impl Script {
             "read" => {
                 let id = id(args)?;
                 let ticket = cluster.iterate(id, |replica, now| replica.request_read(now))?;
-                self.reads_asked += 1;
-                self.reads.push((self.reads_asked, id, ticket));
+                self.add_read(id, Ticket::Confirmation(ticket));
+            }
+            "follower-read" => {
+                let id = id(args)?;
+                let ticket = cluster.iterate(id, |replica, _| replica.request_follower_read());
+                self.add_read(id, Ticket::Answer(ticket.ok_or("this node has no leader to ask")?));
             }
             "hand-over" => {
                 let (from, to) = (id(args)?, ids(args)?.first().copied());
@@ -198,12 +203,17 @@ impl Script {
         Ok(())
     }
 
+    fn add_read(&mut self, id: u8, ticket: Ticket) {
+        self.reads_asked += 1;
+        self.reads.push((self.reads_asked, id, ticket));
+    }
+
     fn finished_reads(&mut self) -> Vec<String> {
         let Some(cluster) = &self.cluster else { return Vec::new() };
         let mut lines = Vec::new();
         self.reads.retain(|(name, id, ticket)| {
             let replica = cluster.replica(*id);
-            let line = match replica.read_state(ticket) {
+            let line = match ticket.state(replica) {
                 ReadState::Ready => format!("{id}: answers read {name} with {} entries", replica.applied()),
                 ReadState::Lost => format!("{id}: cannot answer read {name}"),
                 ReadState::Waiting => return true,
@@ -351,6 +361,10 @@ pub(super) fn describe(message: &Message) -> String {
             let round = if round == 0 { String::new() } else { format!(", round {round}") };
             format!("checkpoint {index}: {state:?}{round}, in term {term}")
         }
+        PeerMessage::ReadQuestion(question) => {
+            format!("question {}: how far must I apply? in term {}", question.number, question.term)
+        }
+        PeerMessage::ReadIndex(answer) => format!("answer {}: up to {}", answer.question.number, answer.index),
         other => format!("{other:?}"),
     }
 }
@@ -386,6 +400,7 @@ fn every_script_gives_what_is_written_in_it() {
     // The small model and the cluster simulation need long searches for these known bugs.
     for mutant in [
         Mutant::AckWithoutTerm,
+        Mutant::AnyAskerConfirms,
         Mutant::LeaseEndsWithConnections,
         Mutant::ReadBeforeNoop,
         Mutant::ReadConfirmedByTooFew,

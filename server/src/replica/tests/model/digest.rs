@@ -138,6 +138,25 @@ fn hash_replica(replica: &Replica, digest: &mut Digest) {
         Role::Inquirer(inquiry) => (3, inquiry.pre_vote, inquiry.highest_position).hash(digest),
     }
     replica.suspended_leadership.filter(|leadership| leadership.term == replica.hard_state.term).hash(digest);
+    own_questions(replica).hash(digest);
+}
+
+/// A hash of what this process has asked its leaders, and of their answers (R46).
+pub(super) fn own_questions(replica: &Replica) -> u64 {
+    let questions = &replica.questions;
+    let open: Vec<_> = questions.open.iter().map(|question| (question.number, question.index)).collect();
+    let numbers = (questions.last, questions.ready, questions.given_up);
+    hash_of((replica.settings.election_seed, questions.is_wanted, numbers, open))
+}
+
+/// A hash of the questions of `node` that this leader has not answered yet.
+pub(super) fn questions_of(replica: &Replica, node: NodeId) -> u64 {
+    let mut digest = Digest::default();
+    let Role::Leader(leader) = &replica.role else { return 0 };
+    for pending in leader.questions.iter().filter(|pending| pending.from == node) {
+        (pending.question, pending.ticket).hash(&mut digest);
+    }
+    digest.finish()
 }
 
 fn hash_disk(disk: &Disk, generation: u64, digest: &mut Digest) {
@@ -181,7 +200,7 @@ fn towards_node(replica: &Replica, disk: &Disk, node: NodeId) -> u64 {
     let is_voted_for = replica.hard_state.voted_for == Some(node);
     let progress = replica.follower(node).map(progress);
     let members = (members(replica, node), noted_admissions(disk, node));
-    hash_of((is_voted_for, replica.leader == Some(node), ballots, progress, members))
+    hash_of((is_voted_for, replica.leader == Some(node), ballots, progress, members, questions_of(replica, node)))
 }
 
 /// A hash of the admissions of a node's directories, and of which of them are known to be committed. Once there

@@ -23,7 +23,12 @@ pub(super) struct Counts {
     pub(super) damages: u8,
     /// Followers that take their leader for gone.
     pub(super) closings: u8,
+    /// Linearizable reads at leaders.
     pub(super) reads: u8,
+    /// Linearizable reads at followers and learners.
+    pub(super) follower_reads: u8,
+    /// Questions of such reads, and answers to them, that arrive twice.
+    pub(super) repeats: u8,
     pub(super) heartbeats: u8,
     /// Hellos that a node accepts from a node to which it has a good link.
     pub(super) hellos: u8,
@@ -43,6 +48,7 @@ impl Counts {
             Event::Crash { .. } => self.crashes += 1,
             Event::LoseLeader => self.closings += 1,
             Event::Read { .. } => self.reads += 1,
+            Event::FollowerRead { .. } => self.follower_reads += 1,
             Event::Heartbeat => self.heartbeats += 1,
             Event::Wipe { .. } => self.wipes += 1,
             Event::Return { .. } => self.returns += 1,
@@ -64,6 +70,7 @@ pub(super) fn small(m: u8, n: u8, terms: Term, entries: u8) -> Small {
     Small {
         m,
         n,
+        learners: 0,
         most: Counts { terms, entries, rounds: 4, ..Counts::default() },
         targets: [None; TARGETS_MAX],
         has_pre_votes: false,
@@ -121,6 +128,25 @@ impl Small {
     pub(super) fn with_reads(mut self, reads: u8) -> Self {
         self.most.reads = reads;
         self
+    }
+
+    pub(super) fn with_follower_reads(mut self, reads: u8) -> Self {
+        self.most.follower_reads = reads;
+        self
+    }
+
+    pub(super) fn with_repeats(mut self, repeats: u8) -> Self {
+        self.most.repeats = repeats;
+        self
+    }
+
+    pub(super) fn with_learners(self, learners: u8) -> Self {
+        Self { learners, ..self }
+    }
+
+    /// Whether reads may wait for heartbeat rounds.
+    pub(super) fn has_reads(&self) -> bool {
+        self.most.reads > 0 || self.most.follower_reads > 0
     }
 
     /// Whether the state is within the limits for terms and heartbeat rounds. A node could exceed the limit

@@ -31,8 +31,10 @@
 //!   ([`targets`]), whenever the core allows that.
 //! - **Repair** (R8, R19): a log loses any suffix while its node is down. The node knows where the log ended,
 //!   and asks the others when it would otherwise campaign.
+//! - **Reads** (R21, R46): a linearizable read may arrive at a leader, a follower or a learner. The questions of the
+//!   last two, and the answers to them, may also arrive twice ([`follower_reads`]).
 //! - **Limits** apply to terms, client entries, changes of the configuration, crashes, replaced disks,
-//!   returning directories, damaged logs, closed connections, late messages, hellos, reads and heartbeats.
+//!   returning directories, damaged logs, closed connections, late and repeated messages, hellos, reads and heartbeats.
 //!   With delayed messages they also apply to the rounds of one leader, because overtaking messages would cause
 //!   mismatches without end, and each mismatch begins a round for all followers. With prompt messages they do
 //!   so if a leader can resume its term. Each leader adds the first entry of its term.
@@ -41,7 +43,7 @@
 //! # How far it goes
 //!
 //! `cargo test` explores the smallest clusters. This command explores all models in [`searches`],
-//! [`changes`] and [`directories`] completely. The headers of the last two have their own tables.
+//! [`changes`], [`directories`] and [`follower_reads`] completely. The headers of the last three have their own tables.
 //!
 //! ```text
 //! QUORATE_EXHAUSTIVE=1 cargo test --profile exhaustive -p quorate-server --lib replica::tests::model -- --include-ignored --nocapture --test-threads=1
@@ -99,8 +101,8 @@
 //! # Omissions
 //!
 //! The model leaves out leases, because they depend on clocks. It leaves out leadership transfers, because a
-//! node may campaign at any time anyway. It also leaves out obstacles, batches of several writes, repeated
-//! messages and checkpoints. Log reads are answered at once. Two directories of one node never run at
+//! node may campaign at any time anyway. It also leaves out obstacles, batches of several writes, other
+//! repeated messages, and checkpoints. Log reads are answered at once. Two directories of one node never run at
 //! the same time, and all replicas are of this release.
 
 mod addresses;
@@ -109,6 +111,7 @@ mod digest;
 mod directories;
 mod disk;
 mod facts;
+mod follower_reads;
 mod limits;
 mod network;
 mod node;
@@ -132,7 +135,7 @@ use digest::{Parts, hash_of};
 use disk::Operation;
 use limits::Counts;
 use network::Network;
-use node::{Envelope, Event, Node, Simplifications, Transition, gives_up_alone, is_about_to_settle};
+use node::{Envelope, Event, Node, Reader, Simplifications, Transition, gives_up_alone, is_about_to_settle};
 use rules::{Committed, History, Rule};
 use still::{Cut, Outlook, Still};
 use targets::{TARGETS_MAX, Target};
@@ -145,6 +148,8 @@ const TRANSITIONS_MAX: usize = 250_000;
 struct Small {
     m: u8,
     n: u8,
+    /// The number of further nodes, which get the log and have no vote.
+    learners: u8,
     most: Counts,
     /// The configurations to which leaders may change.
     targets: [Option<Target>; TARGETS_MAX],
@@ -177,6 +182,8 @@ enum Step {
     Lost(Arc<Envelope>),
     /// Other events overtake the message.
     Delayed(Arc<Envelope>),
+    /// The message arrives now, and may arrive once more at any later time.
+    Repeated(Arc<Envelope>),
     Greets(addresses::Hello),
 }
 
@@ -190,6 +197,8 @@ struct State {
     history: History,
     used: Counts,
     reads_answered: u8,
+    /// The role of the node that has answered the last read.
+    last_reader: Option<Reader>,
     broken: Option<Rule>,
     digest: u64,
 }
@@ -232,7 +241,7 @@ impl State {
     }
 
     fn digest_with(&self, messages: Vec<(usize, usize, u64)>) -> u64 {
-        let rest = (&self.history.committed, self.used, self.reads_answered, self.broken, self.cut);
+        let rest = (&self.history.committed, self.used, self.answered(), self.broken, self.cut);
         let nodes = self.nodes.iter().map(|node| &node.marks).collect();
         Parts { nodes, messages, leaders: &self.history.leaders, rest: hash_of(rest) }.digest()
     }
@@ -245,7 +254,8 @@ impl State {
             restarts,
             wipes: self.used.wipes < model.most.wipes,
             admits: model.most.wipes > 0,
-            reads: model.most.reads > 0,
+            reads: model.has_reads(),
+            asks: self.used.follower_reads < model.most.follower_reads,
             writes: self.used.entries < model.most.entries || model.most.wipes > 0 || changes,
             changes,
             goes_on_alone: restarts && (model.most.changes > 0 || !model.can_lose_office()),
@@ -268,10 +278,14 @@ impl State {
         let by = |committed: &Committed| if is_over(committed.by as usize) { 0 } else { committed.by };
         let committed: Vec<_> =
             self.history.committed.iter().map(|entry| (&entry.bytes, by(entry))).collect();
-        let rest = (committed, self.used, self.reads_answered, self.broken);
+        let rest = (committed, self.used, self.answered(), self.broken);
         let marks = still.marks();
         let nodes = marks.iter().collect();
         Parts { nodes, messages: Vec::new(), leaders: &leaders, rest: hash_of(rest) }.digest()
+    }
+
+    fn answered(&self) -> (u8, Option<Reader>) {
+        (self.reads_answered, self.last_reader)
     }
 
     fn keeps(&self, rule: Rule) -> bool {
@@ -357,6 +371,7 @@ impl Small {
         may(is_leader && used.heartbeats < most.heartbeats, Event::Heartbeat);
         may(is_leader && used.entries < most.entries, Event::Propose);
         may(is_leader && used.reads < most.reads, Event::Read { floor });
+        may(follows && used.follower_reads < most.follower_reads, Event::FollowerRead { floor });
         may(!node.disk.submitted.is_empty() && self.may_sync(state, at), Event::Sync);
         for kept in 0..=node.disk.submitted.len() {
             may(used.crashes < most.crashes, Event::Crash { kept });
@@ -404,7 +419,10 @@ impl Small {
         let nodes = &state.nodes;
         state.sent.retain(|sent| !self.says_nothing(sent, &nodes[place(sent.to)]));
         state.late.retain(|late| !self.says_nothing(late, &nodes[place(late.to)]));
-        state.reads_answered += transition.reads_answered;
+        if transition.reads_answered > 0 {
+            state.reads_answered += transition.reads_answered;
+            state.last_reader = Some(Reader::of(&transition.node.replica));
+        }
         let broken = rules::check(nodes, &before, event, &transition, at, &mut state.history).err();
         state.broken = state.broken.or(broken);
         Some(())
@@ -435,6 +453,7 @@ impl Model for Small {
             history: History::default(),
             used: Counts::default(),
             reads_answered: 0,
+            last_reader: None,
             broken: None,
             digest: 0,
         };
@@ -454,7 +473,7 @@ impl Model for Small {
             steps.extend(events.map(|event| Step::Happens { at, event }));
         }
         for message in state.heads(self.network).chain(&state.late) {
-            self.push_arrivals(message, steps);
+            self.push_arrivals(state, message, steps);
         }
         steps.extend(self.hellos(state).map(Step::Greets));
     }
@@ -481,7 +500,7 @@ impl Model for Small {
             }
             Step::Lost(message) => {
                 next.take(&message)?;
-                if !message.is_request() {
+                if !message.is_request() && !message.is_about_reads() {
                     next.cut.add(place(message.from), place(message.to));
                     next.sent.retain(|sent| !is_on_link_of(&message, sent));
                 }
@@ -490,6 +509,13 @@ impl Model for Small {
                 next.take(&message)?;
                 next.used.delays += 1;
                 next.late.push(message);
+            }
+            Step::Repeated(message) => {
+                next.take(&message)?;
+                next.used.repeats += 1;
+                next.late.push(message.clone());
+                self.apply(&mut next, place(message.to), &Event::Receive { message })?;
+                self.settle(&mut next, false);
             }
             Step::Greets(hello) => self.greet(&mut next, hello),
         }
@@ -570,6 +596,12 @@ impl Model for Small {
                 state.nodes.iter().any(has_settled)
             }),
             Property::sometimes("a read is answered", |_, state: &State| state.reads_answered > 0),
+            Property::sometimes("a follower answers a read", |_, state: &State| {
+                state.last_reader == Some(Reader::Follower)
+            }),
+            Property::sometimes("a learner answers a read", |_, state: &State| {
+                state.last_reader == Some(Reader::Learner)
+            }),
         ]
     }
 

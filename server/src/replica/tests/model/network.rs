@@ -44,7 +44,8 @@ pub(super) enum Network {
     /// Messages arrive at any time or never, in any order.
     Unordered,
     /// Messages arrive before any other event, or never. Once an append or its answer is lost, all later
-    /// messages on that link are lost until the leadership ends.
+    /// messages on that link are lost until the leadership ends. A follower's question about reads, or the
+    /// answer to it, is lost alone.
     Prompt,
 }
 
@@ -100,7 +101,7 @@ impl Small {
         if !self.has_pre_votes {
             self.deliver_votes(state, loses_vote);
         }
-        let are_answers_sure = self.most.reads == 0 && state.used.delays == self.most.delays;
+        let are_answers_sure = !self.has_reads() && state.used.delays == self.most.delays;
         if self.network == Network::Prompt && are_answers_sure {
             self.deliver_answers(state);
         }
@@ -116,10 +117,13 @@ impl Small {
         }
     }
 
-    pub(super) fn push_arrivals(&self, message: &Arc<Envelope>, steps: &mut Vec<Step>) {
+    pub(super) fn push_arrivals(&self, state: &State, message: &Arc<Envelope>, steps: &mut Vec<Step>) {
         let gets_vote = message.is_request() && !self.has_pre_votes;
         for loses_vote in [false, true].into_iter().take(1 + usize::from(gets_vote)) {
             steps.push(Step::Arrives { message: message.clone(), loses_vote });
+        }
+        if message.is_about_reads() && state.used.repeats < self.most.repeats {
+            steps.push(Step::Repeated(message.clone()));
         }
     }
 
@@ -137,8 +141,8 @@ impl Small {
         }
         let is_next = |sent: &&Arc<Envelope>| question.is_none_or(|question| sent.to == question.to);
         for message in state.heads(self.network).filter(is_next) {
-            self.push_arrivals(message, steps);
-            if !message.is_answer() || self.most.reads > 0 {
+            self.push_arrivals(state, message, steps);
+            if !message.is_answer() || self.has_reads() {
                 steps.push(Step::Lost(message.clone()));
             }
             if state.used.delays < self.most.delays && !message.is_request() {

@@ -10,7 +10,7 @@ use quorate_protocol::peer::{Ack, PeerMessage, Vote};
 
 use super::super::super::election::Xorshift;
 use super::super::super::{
-    Input, LogCommand, LogRead, Membership, Message, Output, ReadState, ReadTicket, Recovered, Replica, Role,
+    Input, LogCommand, LogRead, Membership, Message, Output, ReadState, Recovered, Replica, Role,
     Settings, Time,
 };
 use super::digest::{Marks, hash_of};
@@ -34,6 +34,10 @@ pub(super) enum Event {
     Propose,
     /// A linearizable read arrives when `floor` entries are committed.
     Read {
+        floor: Index,
+    },
+    /// The same at a node that follows a leader.
+    FollowerRead {
         floor: Index,
     },
     Receive {
@@ -139,6 +143,11 @@ impl Envelope {
         matches!(&self.message, Message::Ballot { .. })
     }
 
+    /// Whether the message is a follower's question about reads, or the answer to one (R46).
+    pub(super) fn is_about_reads(&self) -> bool {
+        matches!(&self.message, Message::Small(PeerMessage::ReadQuestion(_) | PeerMessage::ReadIndex(_)))
+    }
+
     pub(super) fn is_answer(&self) -> bool {
         matches!(&self.message, Message::Small(PeerMessage::Ack(_) | PeerMessage::Reject(_)))
     }
@@ -210,9 +219,27 @@ pub(super) fn may_lead(replica: &Replica) -> bool {
 /// A linearizable read that waits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Read {
-    ticket: ReadTicket,
+    ticket: Ticket,
     /// The commit index at the time of the request.
     floor: Index,
+}
+
+/// The role in which a node answers a read.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) enum Reader {
+    Leader,
+    Follower,
+    Learner,
+}
+
+impl Reader {
+    pub(super) fn of(replica: &Replica) -> Self {
+        match (replica.is_leader(), replica.is_voting()) {
+            (true, _) => Self::Leader,
+            (false, true) => Self::Follower,
+            (false, false) => Self::Learner,
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -338,7 +365,12 @@ impl Node {
             Event::Read { floor } => {
                 self.clock += HEARTBEAT; // So the round for this read overlaps with earlier ones.
                 let Ok(ticket) = self.replica.request_read(self.clock) else { return false };
-                self.reads.push(Read { ticket, floor: *floor });
+                self.reads.push(Read { ticket: Ticket::Confirmation(ticket), floor: *floor });
+            }
+            Event::FollowerRead { floor } => {
+                self.clock += HEARTBEAT; // So the question for this read overlaps with earlier ones.
+                let Some(ticket) = self.replica.request_follower_read() else { return false };
+                self.reads.push(Read { ticket: Ticket::Answer(ticket), floor: *floor });
             }
             Event::Receive { message } => self.receive(message),
             Event::Sync => {
@@ -442,6 +474,8 @@ impl Node {
 
     fn restart(&mut self, carried: &mut Carried) {
         self.reads.clear();
+        // Each process has another number. That matters only if a question has carried the last one.
+        self.replica.settings.election_seed += u64::from(self.replica.questions.last > 0);
         let others = std::mem::take(&mut self.replica.connected_peers);
         self.replica = Replica::new(
             self.replica.settings.clone(),
@@ -516,7 +550,7 @@ impl Node {
 
     fn answer_reads(&mut self, carried: &mut Carried) -> u8 {
         let (replica, mut answered) = (&self.replica, 0);
-        self.reads.retain(|read| match replica.read_state(&read.ticket) {
+        self.reads.retain(|read| match read.ticket.state(replica) {
             ReadState::Ready => {
                 answered += 1;
                 if replica.applied() < read.floor {

@@ -32,7 +32,7 @@ pub(super) enum Rule {
     NothingCommittedIsCut,
     /// R16.
     CommitNeverGoesBack,
-    /// R21.
+    /// R21, R46.
     ReadsSeeWhatWasCommitted,
     /// R27. No node regards a change as committed before it is. A node that does so counts only the new
     /// members from then on.

@@ -6,7 +6,7 @@
 //! - the numbers of rounds, unless reads wait for them, and the position from which a leader would ask a
 //!   follower again after a reconnect, because the answer gives it;
 //! - the leader that a node follows, and the index up to which their logs match, once that node no longer
-//!   leads or cannot exchange messages with the follower;
+//!   leads or cannot exchange messages with the follower, unless a read may still make the follower ask it;
 //! - the fact that a node was a candidate, because its votes have arrived or never will;
 //! - a leader's knowledge of a node that it can no longer reach, except the part that counts for commits, for
 //!   admissions and for accepting writes;
@@ -27,7 +27,7 @@
 //! leader's knowledge of a follower also matters if the follower was removed, because it may be added again.
 
 use super::super::super::{Flow, Progress, Role};
-use super::digest::{Marks, configurations, hash_of, members, noted_configurations};
+use super::digest::{Marks, configurations, hash_of, members, noted_configurations, own_questions, questions_of};
 use super::disk::Operation;
 use super::node::{Node, gives_up_alone, is_about_to_settle, may_lead};
 use super::{Index, NodeId, Term};
@@ -46,6 +46,10 @@ pub(super) struct AbstractNode {
     led: Term,
     /// A hash of the properties that matter only to reads.
     reads: u64,
+    /// A hash of the waiting reads, and of the questions that the node has asked.
+    waiting: u64,
+    /// For each node, a hash of its questions that this leader has not answered yet.
+    questions: Vec<u64>,
     term: Term,
     voted_for: Option<NodeId>,
     is_leader: bool,
@@ -118,6 +122,8 @@ impl AbstractNode {
             noted: noted_configurations(disk),
             led: disk.led,
             reads: hash_of(suspension),
+            waiting: hash_of((reads, own_questions(replica))),
+            questions: node.all_nodes.iter().map(|node| questions_of(replica, node)).collect(),
             term: replica.hard_state.term,
             voted_for: replica.hard_state.voted_for,
             is_leader: replica.is_leader(),
@@ -138,7 +144,7 @@ impl AbstractNode {
         match &replica.role {
             Role::Leader(leader) => {
                 let confirmations = (leader.confirmations.is_round_wanted, leader.confirmations.round);
-                abstraction.reads = hash_of((hash_of(reads), leader.round, confirmations));
+                abstraction.reads = hash_of((leader.round, confirmations));
             }
             Role::Follower(follower) => abstraction.matched = follower.matched,
             Role::Candidate(_) | Role::Inquirer(_) => {}
@@ -171,6 +177,8 @@ pub(super) struct Outlook {
     pub(super) admits: bool,
     /// Whether reads may arrive, or are waiting.
     pub(super) reads: bool,
+    /// Whether a read may still arrive at a follower, which then asks its leader.
+    pub(super) asks: bool,
     /// Whether a client may write, a new member may be admitted, or the configuration may change.
     pub(super) writes: bool,
     /// Whether the configuration may change.
@@ -224,7 +232,7 @@ impl Still<'_> {
     fn marks_of(&self, node: usize) -> Marks {
         let own = self.nodes[node];
         let stored = if self.outlook.restarts { (own.led, own.noted) } else { (0, 0) };
-        let reads = if self.outlook.reads { own.reads } else { 0 };
+        let reads = if self.outlook.reads { (own.reads, own.waiting) } else { (0, 0) };
         let leads = self.leads(node);
         let log = if self.is_out(node) { 0 } else { own.log };
         let towards = (0..self.nodes.len()).map(|other| self.towards(node, other));
@@ -240,7 +248,10 @@ impl Still<'_> {
         let is_voted_for = own.term > self.lowest_term() && is(own.voted_for);
         let matched = self.follows(node, other).then_some(own.matched);
         let followed = self.leads(node).then(|| self.followed(node, other));
-        hash_of((is_voted_for, matched, followed, own.members[other], own.directories.towards[other]))
+        // A node asks the leader that it knows, whatever has become of that node.
+        let may_ask = self.outlook.asks && is(own.leader) && node != other && !self.cut.has(node, other);
+        let questions = (may_ask, own.questions[other]);
+        hash_of((is_voted_for, matched, followed, questions, own.members[other], own.directories.towards[other]))
     }
 
     fn followed(&self, leader: usize, node: usize) -> u64 {

@@ -68,7 +68,7 @@ impl Small {
     /// The number of nodes, including those that are no members at first.
     pub(super) fn size(&self) -> u8 {
         let named = self.targets.iter().flatten().flat_map(|target| target.voters.iter());
-        named.map(NodeId::get).fold(self.m, u8::max)
+        named.map(NodeId::get).fold(self.m + self.learners, u8::max)
     }
 
     /// A number for the kind of a node. Nodes of one kind are interchangeable, because all configurations
@@ -76,7 +76,7 @@ impl Small {
     /// configurations name incarnations.
     pub(super) fn kind_of(&self, id: u8) -> u64 {
         if self.most.changes == 0 {
-            return 0;
+            return u64::from(id > self.m);
         }
         if self.most.wipes > 0 {
             return id.into();
