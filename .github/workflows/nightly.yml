@@ -30,6 +30,7 @@ jobs:
           - upgrades
           - redis_libraries
           - shortage
+          - read_scaling
           - deployments
           - mutants
     runs-on: ubuntu-24.04

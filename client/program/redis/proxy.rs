@@ -30,6 +30,7 @@ pub(crate) enum Order {
 pub(crate) struct Settings {
     pub(crate) order: Order,
     pub(crate) splitting: Splitting,
+    pub(crate) spreads_reads: bool,
     pub(crate) allows_flush: bool,
     pub(crate) runs_scripts: bool,
     /// Whether clients of other machines are treated like those of this one.
@@ -82,6 +83,7 @@ impl Proxy {
             counts: counts.clone(),
             runs_scripts: settings.runs_scripts,
             splitting: settings.splitting,
+            spreads_reads: settings.spreads_reads,
         };
         Ok(Rc::new(Self {
             counts,

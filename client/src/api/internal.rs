@@ -6,6 +6,8 @@
 use std::path::Path;
 
 use quorate_protocol::extension::{Expiry, Keys, Operation, Record, WriteResult};
+use quorate_protocol::limits::BATCH_MUTATIONS_MAX;
+use quorate_protocol::reason::too_many_keys;
 use quorate_protocol::request::Consistency;
 use quorate_protocol::shard::{Report, Request, ShardId, Slots, slot_of};
 use quorate_tls::Owner;
@@ -62,6 +64,42 @@ pub fn add<'a>(client: &'a Client, key: &'a [u8], amount: i64) -> CallFuture<'a,
 /// Reads keys at one log position, with the time of the node.
 pub fn records<'a>(client: &'a Client, keys: &'a [Data<'a>], values: bool) -> CallFuture<'a, Records> {
     Box::pin(client.records(keys, values))
+}
+
+/// Like a linearizable [`records`], at a member of one shard that is chosen as for a session read. The client's other
+/// reads stay at the leader. If the shard lacks one of the slots, the read is refused as moved.
+pub fn records_at_member<'a>(
+    client: &'a Client,
+    keys: &'a [Data<'a>],
+    values: bool,
+    shard: ShardId,
+) -> CallFuture<'a, Records> {
+    Box::pin(async move {
+        let open_call = client.handle.shared.calls.enter(client.deadline)?;
+        if keys.len() > BATCH_MUTATIONS_MAX {
+            return Err(too_many_keys(keys.len(), BATCH_MUTATIONS_MAX).into());
+        }
+        let routing = &client.handle.routing;
+        let shared = routing.at(shard);
+        let read = |consistency| Operation::GetMany {
+            consistency,
+            keys: Keys(keys.iter().map(|key| &*key.0).collect()),
+            values,
+        };
+        let mut call = Call::new(&shared, open_call.deadline, Policy::ReplicaRead { is_linearizable: true });
+        let records = match call.read(Consistency::LinearizableAtMember, read).await {
+            Ok(Reply::Records(records)) if records.found.len() == keys.len() => Ok(*records),
+            Ok(_) => Err(Error::BadAnswer),
+            Err(error) => Err(error),
+        };
+        routing.after_plain_call(records.as_ref().map(|records| records.token.0.term));
+        records.inspect(|records| shared.sessions.note_seen(records.token.0))
+    })
+}
+
+/// How many nodes of a shard the client has an address for.
+pub fn node_count(client: &Client, shard: ShardId) -> usize {
+    client.handle.routing.at(shard).server_count()
 }
 
 /// A watch that begins at the leader, which has applied all that a read can have shown.

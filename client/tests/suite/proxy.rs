@@ -42,7 +42,8 @@ struct State {
     network: Network,
     /// Where each port leads, in the order of the nodes.
     targets: Vec<String>,
-    requests: Vec<Vec<u8>>,
+    /// Each with the position of its node.
+    requests: Vec<(usize, Vec<u8>)>,
     /// Whether a request or an answer has had to wait since the network was last set.
     is_holding: bool,
     is_dropped: bool,
@@ -84,8 +85,16 @@ impl Proxy {
 
     /// Returns the number of requests so far that contain this text.
     pub(crate) fn requests_with(&self, text: &str) -> usize {
-        let state = self.0.state.lock().unwrap();
-        state.requests.iter().filter(|request| String::from_utf8_lossy(request).contains(text)).count()
+        self.requests_by_node_with(text).iter().sum()
+    }
+
+    /// Returns the same for each node, in the order of the nodes.
+    pub(crate) fn requests_by_node_with(&self, text: &str) -> Vec<usize> {
+        let mut counts = vec![0; self.addresses().len()];
+        for (index, request) in &self.0.state.lock().unwrap().requests {
+            counts[*index] += usize::from(String::from_utf8_lossy(request).contains(text));
+        }
+        counts
     }
 }
 
@@ -108,14 +117,20 @@ impl Shared {
                 let from = from.try_clone().unwrap();
                 let to = to.try_clone().unwrap();
                 thread::spawn(move || {
-                    let _ = shared.relay(&from, &to, are_answers);
+                    let _ = shared.relay(index, &from, &to, are_answers);
                     let _ = to.shutdown(Shutdown::Both);
                 });
             }
         }
     }
 
-    fn relay(&self, mut from: &TcpStream, mut to: &TcpStream, are_answers: bool) -> io::Result<()> {
+    fn relay(
+        &self,
+        index: usize,
+        mut from: &TcpStream,
+        mut to: &TcpStream,
+        are_answers: bool,
+    ) -> io::Result<()> {
         to.set_nodelay(true)?;
         loop {
             let mut bytes = vec![0; frame::HEADER_BYTES];
@@ -133,7 +148,7 @@ impl Shared {
             match (state.network, are_answers) {
                 (Network::Cut, _) => return Ok(()),
                 (_, true) => bytes = self.readdressed(&bytes[frame::HEADER_BYTES..]).unwrap_or(bytes),
-                (_, false) => state.requests.push(bytes.clone()),
+                (_, false) => state.requests.push((index, bytes.clone())),
             }
             let network = state.network;
             drop(state);

@@ -40,6 +40,10 @@ pub(in crate::cli) struct RedisArguments {
     /// slots of shards. Large reads are then split, too. That is enough for a cache
     #[arg(long, env = "QUORATE_REDIS_SPLIT_ACROSS_SLOTS")]
     pub(in crate::cli) split_across_slots: bool,
+    /// Let all nodes answer reads, so that more nodes serve more of them. Reads stay linearizable and in order, but
+    /// under a light load the leader alone is faster
+    #[arg(long, env = "QUORATE_REDIS_SPREAD_READS")]
+    pub(in crate::cli) spread_reads: bool,
     /// Allow FLUSHALL, and FLUSHDB in database 0. They also delete the keys and locks of Rust programs
     #[arg(long, env = "QUORATE_REDIS_ALLOW_FLUSH")]
     pub(in crate::cli) allow_flush: bool,

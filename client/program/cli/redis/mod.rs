@@ -126,6 +126,7 @@ fn proxy(
     let settings = Settings {
         order: if redis.order == "slot" { Order::Slot } else { Order::Connection },
         splitting: if redis.split_across_slots { Splitting::Allowed } else { Splitting::Forbidden },
+        spreads_reads: redis.spread_reads,
         allows_flush: redis.allow_flush,
         runs_scripts: !redis.no_scripts,
         trusts_network: redis.trust_network,

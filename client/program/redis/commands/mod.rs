@@ -237,6 +237,10 @@ impl Command {
         }
     }
 
+    pub(super) fn shows_time(&self) -> bool {
+        matches!(self.name(), "time" | "ttl" | "pttl" | "expiretime" | "pexpiretime")
+    }
+
     pub(super) fn may_write(&self) -> bool {
         match self.spec.action {
             Action::Changes(_) | Action::Overwrites(_) => true,

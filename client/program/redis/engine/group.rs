@@ -9,7 +9,7 @@ use quorate_protocol::shard::slot_of;
 
 use super::changes::is_history_lost;
 use super::runner::{OverLimit, RunResult, Runner};
-use super::snapshot::{self, Reading};
+use super::snapshot::{self, Reading, Source};
 use super::tickets::Ticket;
 use super::{Destination, Job, Layout, Splitting, UNITS_MAX, Unit, User, direct};
 use crate::redis::errors::{REPLY_TOO_LARGE, TOO_BUSY, TOO_MANY_READS, WRITE_TOO_LARGE};
@@ -215,7 +215,13 @@ impl Group<'_> {
             if needs_read {
                 let time_shown =
                     if reads >= FRESH_TIMES_MAX { snapshot.time_shown.or(snapshot.now) } else { None };
-                snapshot = Snapshot { time_shown, ..self.read(units, &needed, &mut guessed).await? };
+                // Whatever a member's answer lacks, the leader has.
+                let source = if reads == 0 {
+                    self.user.source_for(self.destination, units.iter().copied())
+                } else {
+                    Source::Leader
+                };
+                snapshot = Snapshot { time_shown, ..self.read(units, &needed, &mut guessed, source).await? };
                 reads += 1;
                 // The client may have asked several shards, and so not at one moment.
                 self.check_layout()?;
@@ -255,10 +261,11 @@ impl Group<'_> {
         units: &[&Unit],
         needed: &Wanted,
         guessed: &mut Wanted,
+        source: Source,
     ) -> Result<Snapshot, GroupError> {
         if !guessed.is_empty() {
             add_wanted_keys(guessed, needed.iter().map(|(key, need)| (key.clone(), *need)));
-            match snapshot::read(self.user, &self.client(), guessed, Reading::OneRequest).await {
+            match snapshot::read(self.user, &self.client(), guessed, Reading::OneRequest, source).await {
                 Ok(Some(snapshot)) => return Ok(snapshot),
                 // A refused group of several units is halved first, so that the others keep their guesses.
                 Err(error) if error.kind() != ErrorKind::Refused || units.len() > 1 => {
@@ -274,7 +281,7 @@ impl Group<'_> {
         };
         let over_limit = |reply| GroupError::OverLimit { unit: 0, reply };
         loop {
-            match snapshot::read(self.user, &self.client(), needed, reading).await {
+            match snapshot::read(self.user, &self.client(), needed, reading, source).await {
                 Ok(snapshot) => return snapshot.ok_or(over_limit(REPLY_TOO_LARGE)),
                 Err(error) if !is_history_lost(&error) => return Err(error.into()),
                 Err(_) if Instant::now() > self.deadline => return Err(over_limit(TOO_BUSY)),

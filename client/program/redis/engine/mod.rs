@@ -20,6 +20,9 @@
 //!
 //! Only the conditions make a group atomic. Pools, lanes, tickets and claims save work, and may fail without harm.
 //!
+//! With `--spread-reads`, any member may answer a group that only reads keys. The order of a connection does not depend on
+//! who answers: its job is in one group, which is read at one moment, and its next job begins only afterwards.
+//!
 //! # An example
 //!
 //! A client sends this pipeline to a cluster without shards. There `a` is 5, `next` holds the name `c`, and `c` is absent:
@@ -191,7 +194,8 @@ pub(super) async fn run(user: &Rc<User>, mut job: Job) -> Job {
             job = pools::run(user, job, Access::Write).await;
         }
     } else {
-        job = pools::run(user, job, Access::Read).await;
+        let source = user.source_for(job.destination, job.units.iter());
+        job = pools::run(user, job, Access::Read(source)).await;
     }
     // This does nothing if the pool has answered the job.
     group::run_alone(user, &mut job).await;

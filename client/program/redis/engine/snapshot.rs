@@ -5,6 +5,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use futures_lite::future::try_zip;
 use quorate_client::{Client, Data, Entry, Error, Index, Reason, internal};
 use quorate_protocol::extension::{Expiry, Timestamp};
+use quorate_protocol::shard::ShardId;
 
 use super::changes::{self, Span};
 use super::user::User;
@@ -18,6 +19,14 @@ pub(super) enum Reading {
     InPieces,
 }
 
+/// Who answers a read. It is linearizable either way.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Source {
+    Leader,
+    /// Any member of this shard. The snapshot has no time, as a member's clock may differ from the leader's.
+    Member(ShardId),
+}
+
 /// Reads the keys of a group at one moment. Returns none if they were read in pieces, and do not fit into the room of a connection.
 ///
 /// A request has all values or none, so this may make two at once. The one without values says what the keys are, and the
@@ -27,11 +36,12 @@ pub(super) async fn read(
     client: &Client,
     wanted: &Wanted,
     reading: Reading,
+    source: Source,
 ) -> Result<Option<Snapshot>, Error> {
     let keys: Vec<_> = wanted.keys().collect();
     let valued: Vec<_> =
         wanted.iter().filter_map(|(key, need)| (*need == Need::Value).then_some(key)).collect();
-    let read = |keys, need| read_alike(user, client, keys, need, reading);
+    let read = |keys, need| read_alike(user, client, keys, need, reading, source);
     if valued.is_empty() || valued.len() == keys.len() {
         return read(&keys, if valued.is_empty() { Need::Metadata } else { Need::Value }).await;
     }
@@ -61,6 +71,7 @@ async fn read_alike(
     keys: &[&Bytes],
     need: Need,
     reading: Reading,
+    mut source: Source,
 ) -> Result<Option<Snapshot>, Error> {
     let values = need == Need::Value;
     let may_split = reading == Reading::InPieces;
@@ -72,8 +83,17 @@ async fn read_alike(
     let mut span = Span::default();
     let now = loop {
         piece = piece.min(wanted.len() - found.len());
-        match internal::records(client, &wanted[found.len()..][..piece], values).await {
-            Err(error) if error.reason() == Reason::TooLarge && may_split && piece > 1 => piece /= 2,
+        let next = &wanted[found.len()..][..piece];
+        let answer = match source {
+            Source::Leader => internal::records(client, next, values),
+            Source::Member(shard) => internal::records_at_member(client, next, values, shard),
+        };
+        match answer.await {
+            Err(error) if error.reason() == Reason::TooLarge && may_split && piece > 1 => {
+                piece /= 2;
+                // Bringing the pieces to one moment takes the leader's time.
+                source = Source::Leader;
+            }
             Err(error) => return Err(error),
             Ok(records) => {
                 bytes += records.found.iter().flatten().map(|entry| entry.value.len()).sum::<usize>();
@@ -108,7 +128,7 @@ async fn read_alike(
         Stored { revision, kind, value: values.then(|| value.into()), expiry }
     };
     let keys = keys.iter().copied().cloned().zip(found.into_iter().map(|entry| entry.map(stored))).collect();
-    Ok(Some(Snapshot { now: Some(timestamp(now)), time_shown: None, keys }))
+    Ok(Some(Snapshot { now: (source == Source::Leader).then(|| timestamp(now)), time_shown: None, keys }))
 }
 
 /// Reads the revision of each key, without its value.

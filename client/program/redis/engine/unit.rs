@@ -130,6 +130,14 @@ impl Unit {
         matches!(self, Self::Command(command) if !command.may_write())
     }
 
+    /// Whether one read at any member is all that the unit needs. Only the leader has the time by which keys expire. And
+    /// the longer a read takes, the likelier is a conflict for the write that follows it.
+    pub(super) fn suits_any_member(&self) -> bool {
+        let only_reads_keys =
+            |command: &Command| !command.may_write() && !command.is_script() && !command.shows_time();
+        self.watched().next().is_none() && self.commands().all(only_reads_keys)
+    }
+
     /// Whether the unit writes the same whatever its keys hold. Only the count of a `DEL` depends on them.
     pub(super) fn only_sets_and_deletes(&self) -> bool {
         self.watched().next().is_none()

@@ -9,8 +9,9 @@ use quorate_protocol::shard::{Map, Request, slot_of};
 use smol::LocalExecutor;
 
 use super::lanes::Lanes;
-use super::layout::Layout;
+use super::layout::{Destination, Layout};
 use super::pools::Pools;
+use super::snapshot::Source;
 use super::tickets::Tickets;
 use super::{Splitting, Unit};
 use crate::redis::counts::Counts;
@@ -32,6 +33,7 @@ pub(in crate::redis) struct Common {
     pub(in crate::redis) counts: Rc<Counts>,
     pub(in crate::redis) runs_scripts: bool,
     pub(in crate::redis) splitting: Splitting,
+    pub(in crate::redis) spreads_reads: bool,
 }
 
 pub(in crate::redis) struct User {
@@ -85,6 +87,20 @@ impl User {
             is_sharded: self.met_shards.get().is_some_and(|at| at.elapsed() < SHARDS_TIME)
                 || map.as_deref().is_some_and(is_divided),
             map,
+        }
+    }
+
+    /// Who answers the read of these units.
+    pub(super) fn source_for<'a>(
+        &self,
+        destination: Destination,
+        mut units: impl Iterator<Item = &'a Unit>,
+    ) -> Source {
+        match destination {
+            Destination::Shard(shard) if self.common.spreads_reads && units.all(Unit::suits_any_member) => {
+                Source::Member(shard)
+            }
+            _ => Source::Leader,
         }
     }
 

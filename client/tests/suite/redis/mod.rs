@@ -15,6 +15,7 @@ mod process;
 mod regions;
 mod scripts;
 mod shards;
+mod spread_reads;
 mod tls;
 mod users;
 
