@@ -240,7 +240,7 @@ pub(super) enum Command {
     },
     /// Print the keys with a prefix, in order: key, tab, value
     ///
-    /// This is not a snapshot: each page of 1000 keys is read separately.
+    /// This is not a snapshot: each page of up to 10,000 keys is read separately.
     #[command(alias = "ls")]
     Scan {
         /// Leave PREFIX out for all keys; write `--` before one that begins with a dash
@@ -293,7 +293,7 @@ pub(super) enum Command {
     Lock(LockArguments),
     /// Print the keys with a prefix, in order, for `import`
     ///
-    /// This is not a snapshot: each page of 1000 keys is read separately. Of two changes made during the
+    /// This is not a snapshot: each page of up to 10,000 keys is read separately. Of two changes made during the
     /// export, the lines may contain only the later one.
     ///
     /// The line of a key that expires has its expiry, as `expires_at_ms` in milliseconds since 1970. JSON

@@ -51,8 +51,6 @@ use self::output::Kind;
 use self::shards::choice;
 use self::signals::unless_interrupted;
 
-const SCAN_PAGE_ITEMS: usize = 1000;
-
 /// The default time limit of `transfer-leader`. It outlasts a transfer in an overload, and the election.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -243,9 +241,7 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
             finished?;
             arguments.hint_if_none(keys);
             let keys = safety::count(keys, "key");
-            say(format_args!(
-                "{keys}; not a snapshot: each page of {SCAN_PAGE_ITEMS} keys was read separately"
-            ));
+            say(format_args!("{keys}; not a snapshot: each page was read separately"));
             Ok(())
         }
         Command::Import { skip_bad, if_absent, redis } => {
@@ -399,8 +395,7 @@ async fn scan<W>(
     show: impl Fn(&mut W, Entry, SessionToken) -> io::Result<()>,
 ) -> Result<u64, Failure> {
     let mut left = limit.unwrap_or(u64::MAX);
-    let page_items = usize::try_from(left).unwrap_or(usize::MAX).min(SCAN_PAGE_ITEMS);
-    let mut scan = scan.items_per_page(page_items).entries();
+    let mut scan = internal::with_items_max(scan, usize::try_from(left).unwrap_or(usize::MAX)).entries();
     let mut shown = 0;
     while left > 0
         && let Some(page) = scan.next_page().await

@@ -18,6 +18,7 @@ pub use super::choice::{
 };
 pub use super::deletion::Deletion;
 pub use super::first_entries::FirstEntry;
+pub use super::page_size::PageSize;
 pub use super::regions::{Change as RegionsChange, clusters_at, no_region};
 pub use super::shards::{Depth, client_at, dry_run, spread_users, survey};
 use super::steps::Steps;
@@ -34,7 +35,7 @@ use crate::model::settings::Settings;
 pub use crate::shards::join_all;
 use crate::shards::{HOME, Router};
 use crate::{
-    Builder, Client, Condition, Conditional, Entry, Error, KeyRange, NodeStatus, Receipt, SessionToken,
+    Builder, Client, Condition, Conditional, Entry, Error, KeyRange, NodeStatus, Receipt, Scan, SessionToken,
     Watch, WriteCall, Written,
 };
 
@@ -209,6 +210,11 @@ pub async fn is_one_cluster(client: &Client) -> bool {
 /// The addresses with which the client was made.
 pub fn servers(client: &Client) -> &[String] {
     &client.handle.shared.settings.servers
+}
+
+/// Makes no page of the scan larger than this.
+pub fn with_items_max(scan: Scan<'_>, items: usize) -> Scan<'_> {
+    scan.with_items_max(items)
 }
 
 pub fn above(range: &KeyRange, key: &[u8]) -> KeyRange {

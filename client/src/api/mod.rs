@@ -15,6 +15,7 @@ pub(crate) mod increment;
 pub mod internal;
 mod key_queues;
 pub(crate) mod lock;
+mod page_size;
 pub(crate) mod range;
 pub(crate) mod read;
 pub(crate) mod regions;

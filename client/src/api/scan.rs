@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::vec;
 
 use futures_lite::{Stream, StreamExt};
@@ -13,15 +13,22 @@ use quorate_protocol::shard::Slots;
 use quorate_protocol::{extension, limits};
 
 use super::CallFuture;
+use super::page_size::PageSize;
 use super::read::read_at;
 use crate::cluster::deadline::Deadline;
 use crate::cluster::shared::Shared;
 use crate::model::reply::Reply;
+use crate::runtime;
 use crate::shards::{Merged, ShardPage, items_per_shard, merge};
 use crate::{Client, Consistency, Entry, EntryPage, Error, KeyRange, KeyValue, Page, SessionToken};
 
-/// The default number of items per page.
-pub(super) const ITEMS_PER_PAGE: usize = 1000;
+/// The default size of the first page, which is all that many callers read.
+const FIRST_PAGE_ITEMS: usize = 1000;
+
+/// The default size of a scan's pages.
+pub(super) fn growing_pages() -> PageSize {
+    PageSize::new(FIRST_PAGE_ITEMS, limits::SCAN_ITEMS_MAX)
+}
 
 impl Client {
     /// Reads the keys of a [range](KeyRange) with their values, in order. The scan borrows nothing.
@@ -30,7 +37,7 @@ impl Client {
         let parameters = Parameters {
             client: self.clone(),
             slots: Slots::of_range(&range.borrowed()),
-            items_per_page: ITEMS_PER_PAGE,
+            page_size: growing_pages(),
             reverse: false,
             values: true,
             details: false,
@@ -66,7 +73,8 @@ pub struct Entries {
     /// The part of the range that is still to be read; none after the last page.
     rest: Option<KeyRange>,
     items: vec::IntoIter<Entry>,
-    running: Option<CallFuture<'static, Merged>>,
+    /// The read of the next page, and when it began.
+    running: Option<(CallFuture<'static, Merged>, Instant)>,
 }
 
 #[derive(Clone)]
@@ -75,7 +83,7 @@ struct Parameters {
     client: Client,
     /// The slots in which the keys of the range can be.
     slots: Slots,
-    items_per_page: usize,
+    page_size: PageSize,
     reverse: bool,
     values: bool,
     /// Whether kinds and times of expiry are wanted.
@@ -83,10 +91,17 @@ struct Parameters {
 }
 
 impl Scan<'_> {
-    /// The most items that a page may have. Default: 1000; at most [`limits::SCAN_ITEMS_MAX`]. A page also
-    /// ends when its keys and values reach [`limits::SCAN_PAGE_BYTES_MAX`].
+    /// The most items that a page may have. By default that is 1000 for the first page, and grows up to the limit,
+    /// [`limits::SCAN_ITEMS_MAX`], as long as a page takes at most 0.5 s and a quarter of the timeout. A page also ends
+    /// when its keys and values reach [`limits::SCAN_PAGE_BYTES_MAX`].
     pub fn items_per_page(mut self, items: usize) -> Self {
-        self.0.parameters.items_per_page = items;
+        self.0.parameters.page_size = PageSize::new(items, items);
+        self
+    }
+
+    /// Like [`items_per_page`](Self::items_per_page), but pages still have to grow to this size.
+    pub(super) fn with_items_max(mut self, items: usize) -> Self {
+        self.0.parameters.page_size.set_max(items);
         self
     }
 
@@ -169,9 +184,12 @@ impl Entries {
     /// The next page. It may be empty although more follow.
     pub(super) fn poll_page(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Merged, Error>>> {
         let Some(rest) = &self.rest else { return Poll::Ready(None) };
-        let running =
-            self.running.get_or_insert_with(|| Box::pin(self.parameters.clone().page(rest.clone())));
+        let (running, began) = self
+            .running
+            .get_or_insert_with(|| (Box::pin(self.parameters.clone().page(rest.clone())), runtime::now()));
         let page = ready!(running.as_mut().poll(cx));
+        let items = page.as_ref().map_or(0, |page| page.entries.len());
+        self.parameters.page_size.note_page(items, runtime::elapsed(*began), self.parameters.client.deadline);
         self.running = None;
         if let Ok(page) = &page {
             let beyond = if self.parameters.reverse { KeyRange::below } else { KeyRange::above };
@@ -204,13 +222,15 @@ impl Parameters {
         let range = &range;
         let handle = &self.client.handle;
         let slots = &self.slots;
-        let items_max = self.items_per_page.clamp(1, limits::SCAN_ITEMS_MAX);
+        let items_max = self.page_size.items().clamp(1, limits::SCAN_ITEMS_MAX);
         let open_call = handle.shared.calls.enter(self.client.deadline)?;
         let attempt = |shared, part, consistency, deadline| async move {
-            let items_max = items_per_shard(items_max, &part, slots);
             let is_plain = handle.routing.router.map().is_none() || slots.is_empty();
-            let (items_max, part) =
-                if is_plain { (scan.items_per_page, None) } else { (items_max, Some(part)) };
+            let (items_max, part) = if is_plain {
+                (items_max, None)
+            } else {
+                (items_per_shard(items_max, &part, slots), Some(part))
+            };
             scan.page_at(&shared, range, items_max, part, consistency, deadline).await
         };
         let (consistency, deadline) = (self.client.consistency, open_call.deadline);

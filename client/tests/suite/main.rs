@@ -41,6 +41,7 @@ mod locks;
 mod members;
 #[path = "../../../server/tests/suite/nohup.rs"]
 mod nohup;
+mod pages;
 mod places;
 mod programs;
 mod proxy;

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::{Instant, SystemTime};
 
+use quorate_client::internal::PageSize;
 use quorate_client::redis::hash;
 use quorate_client::redis::resp::{Answers, Bytes, Reply};
 use quorate_client::{Client, ValueKind};
@@ -28,8 +29,9 @@ use crate::cli::lines::{Attributes, Pair};
 use crate::cli::safety::count;
 use crate::cli::{output, without_proxy};
 
-/// About how many keys a page of `SCAN` has.
-const PAGE_KEYS: &[u8] = b"500";
+/// About how many keys a page of `SCAN` has at first, and at most. The longest names must still fit into one reply.
+const PAGE_KEYS_FIRST: usize = 500;
+const PAGE_KEYS_MAX: usize = 5000;
 
 /// A pipeline asks for no further values once they have this size.
 const FETCH_BYTES: usize = 4 << 20;
@@ -189,8 +191,11 @@ impl Copier {
         let mut cursor = Bytes::from("0");
         let mut read = 0;
         let mut shown_at = Instant::now();
+        let mut page_size = PageSize::new(PAGE_KEYS_FIRST, PAGE_KEYS_MAX);
         loop {
-            let names = self.scan(&mut cursor).await?;
+            let began = Instant::now();
+            let names = self.scan(&mut cursor, page_size.items()).await?;
+            let page_keys = names.len();
             let keys = self.keep_strings_and_hashes(names).await?;
             let keys = self.keep_keys_that_fit(keys).await?;
             let mut bytes = 0;
@@ -209,13 +214,14 @@ impl Copier {
             if cursor == "0" {
                 return Ok(());
             }
+            page_size.note_page(page_keys, began.elapsed(), self.source.time_max);
             say_progress(&format!("{} read, {} skipped", count(read, "key"), self.skipped()), &mut shown_at);
         }
     }
 
     /// Returns the keys of the next page that the cluster can hold.
-    async fn scan(&mut self, cursor: &mut Bytes) -> Result<Vec<Bytes>, Failure> {
-        self.source.ask(&[b"SCAN", cursor, b"COUNT", PAGE_KEYS]);
+    async fn scan(&mut self, cursor: &mut Bytes, keys: usize) -> Result<Vec<Bytes>, Failure> {
+        self.source.ask(&[b"SCAN", cursor, b"COUNT", keys.to_string().as_bytes()]);
         let reply = self.source.answer(KEY_BYTES_MAX).await?;
         let mut names = if let Reply::Array(page) = &reply
             && let [Reply::Bulk(next), names] = &page[..]

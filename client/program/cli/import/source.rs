@@ -37,7 +37,7 @@ pub(super) struct Source {
     address: String,
     stream: TcpStream,
     /// The timeout of each read from Redis, and of each write to it.
-    time_max: Duration,
+    pub(super) time_max: Duration,
     unsent: Vec<u8>,
     received: Vec<u8>,
     /// How many bytes of `received` are read.

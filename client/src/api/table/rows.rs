@@ -7,7 +7,6 @@ use std::task::{Context, Poll, ready};
 use futures_lite::{Stream, StreamExt};
 
 use super::{Events, Key, Row, Table};
-use crate::api::scan::ITEMS_PER_PAGE;
 use crate::{Error, KeyRange, KeyValue, Scan};
 
 /// Rows of a [`Table`] in the order of their keys: a [`Stream`] of `T`, which reads them as a [`Scan`] does. Set
@@ -52,7 +51,7 @@ impl<K, V, T> Rows<K, V, T> {
     /// Ends after at most this many rows, including those that cannot be decoded.
     pub fn limit(self, rows: usize) -> Self {
         let left = self.left.min(rows);
-        Self { scan: self.scan.items_per_page(left.min(ITEMS_PER_PAGE)), left, ..self }
+        Self { scan: self.scan.with_items_max(left), left, ..self }
     }
 
     /// Reads only the first row; none if there are no rows.
