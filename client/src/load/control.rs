@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use super::generator::Found;
+
 /// Observes and stops a load test from any thread. All clones belong to the same load test.
 #[derive(Clone, Debug, Default)]
 pub struct Control(Arc<ControlState>);
@@ -13,6 +15,7 @@ pub struct Control(Arc<ControlState>);
 struct ControlState {
     acknowledged: AtomicU64,
     missed: AtomicU64,
+    stale: AtomicU64,
     stop: AtomicBool,
     measuring_since: OnceLock<Instant>,
     /// The calls per second, as the bits of an `f64`.
@@ -44,6 +47,12 @@ impl Control {
         self.0.missed.load(Ordering::Relaxed)
     }
 
+    /// The number of reads so far that missed a write which was acknowledged before they were sent, warm-up included.
+    /// Only reads that tell their [revision](super::Connection::look_up) can count.
+    pub fn stale(&self) -> u64 {
+        self.0.stale.load(Ordering::Relaxed)
+    }
+
     /// Ends the load test early. No further calls are made. When the calls in flight have ended,
     /// [`run`](super::run) returns the results so far.
     pub fn stop(&self) {
@@ -72,8 +81,14 @@ impl Control {
         self.0.acknowledged.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn miss(&self) {
-        self.0.missed.fetch_add(1, Ordering::Relaxed);
+    /// Counts what a read has found. `acknowledged` is the key's highest acknowledged revision when it was sent, or 0.
+    pub(super) fn count_read(&self, found: Found, acknowledged: u64) {
+        if matches!(found, Found::Revision(None) | Found::Unnumbered { has_value: false }) {
+            self.0.missed.fetch_add(1, Ordering::Relaxed);
+        }
+        if matches!(found, Found::Revision(revision) if revision.unwrap_or(0) < acknowledged) {
+            self.0.stale.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     /// Stores when the measurement began. Only the first call of this function has an effect.
@@ -85,5 +100,27 @@ impl Control {
         self.0.per_second.store(live.per_second.to_bits(), Ordering::Relaxed);
         self.0.p50_us.store(live.p50_us, Ordering::Relaxed);
         self.0.p99_us.store(live.p99_us, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_is_stale_only_if_it_finds_less_than_was_acknowledged() {
+        for (found, acknowledged, missed, stale) in [
+            (Found::Revision(Some(6)), 7, 0, 1),
+            (Found::Revision(Some(7)), 7, 0, 0),
+            (Found::Revision(Some(8)), 7, 0, 0),
+            (Found::Revision(None), 7, 1, 1),
+            (Found::Revision(None), 0, 1, 0),
+            (Found::Unnumbered { has_value: true }, 7, 0, 0),
+            (Found::Unnumbered { has_value: false }, 7, 1, 0),
+        ] {
+            let control = Control::default();
+            control.count_read(found, acknowledged);
+            assert_eq!((control.missed(), control.stale()), (missed, stale), "{found:?} of {acknowledged}");
+        }
     }
 }

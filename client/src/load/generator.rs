@@ -79,6 +79,12 @@ pub trait Connection {
         self.find(key)
     }
 
+    /// Like [`find_due`](Self::find_due), for a store whose reads tell their revision. The load test then counts
+    /// [stale](Control::stale) reads.
+    fn look_up(&self, key: &[u8], due: Instant) -> impl Future<Output = Result<Found, CallError>> {
+        async move { self.find_due(key, due).await.map(|has_value| Found::Unnumbered { has_value }) }
+    }
+
     /// Does what the first call of `workload` would otherwise wait for, such as opening a session. Changes no key.
     fn prepare(&self, _workload: &Workload) -> impl Future<Output = Result<(), CallError>> {
         future::ready(Ok(()))
@@ -98,6 +104,18 @@ pub trait Connection {
     {
         test.make_calls()
     }
+}
+
+/// What a read has found.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Found {
+    /// The revision of the value, as [`Connection::write`] has returned it; `None` if the key is absent.
+    Revision(Option<u64>),
+    /// The store tells no revisions.
+    Unnumbered {
+        /// Whether the key has a value.
+        has_value: bool,
+    },
 }
 
 /// Runs a load test. Returns when the test is over or stopped, and all its calls have ended. An open loop
@@ -387,12 +405,13 @@ async fn call<C: Connection>(callers: Callers<C>, run: Rc<Run>, pacer: Option<Rc
         let key = key(&run.prefix, content.number);
         let result = match content.kind {
             Kind::Write(length) => caller.connection.write_due(&key, &value[..length], intended).await,
-            Kind::Read => caller.connection.find_due(&key, intended).await.map(|is_found| {
-                if !is_found {
-                    run.control.miss();
-                }
-                None
-            }),
+            Kind::Read => {
+                let acknowledged = run.tally.borrow().record().revision(content.number);
+                caller.connection.look_up(&key, intended).await.map(|found| {
+                    run.control.count_read(found, acknowledged);
+                    None
+                })
+            }
         };
         let ended = Instant::now();
         let is_acknowledged = result.is_ok();

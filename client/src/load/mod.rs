@@ -53,7 +53,7 @@ mod tally;
 mod workload;
 
 pub use control::{Control, Live};
-pub use generator::{Clients, Connection, Target, run};
+pub use generator::{Clients, Connection, Found, Target, run};
 pub use keys::{InvalidPrefix, KEY_BYTES_MAX, KEY_PREFIX_BYTES_MAX, Key, KeyPrefix, key, key_number};
 pub use quorate::{QuorateConnection, QuorateTarget, Reads, TlsTarget};
 pub use record::{Record, Violation};

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use smol::LocalExecutor;
 
-use super::generator::{Connection, LoadTest, Target};
+use super::generator::{Connection, Found, LoadTest, Target};
 use super::keys::key;
 use super::report::{CallError, Failed, Report};
 use super::workload::{OPEN_CALLS_MAX, Workload};
@@ -45,7 +45,8 @@ pub struct TlsTarget {
 /// Which replicas answer reads. This decides how fresh the reads are.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reads {
-    /// The leader answers, and reads are linearizable.
+    /// The client that writes also reads. The leader answers, and reads are linearizable, unless the target's
+    /// [builder](QuorateTarget::with_builder) says otherwise.
     Leader,
     /// Each client reads from one of these servers, which are distributed evenly over the clients. Reads
     /// return only committed data, but it may be old.
@@ -175,8 +176,12 @@ impl Connection for QuorateConnection {
     }
 
     async fn find(&self, key: &[u8]) -> Result<bool, CallError> {
+        Ok(self.look_up(key, Instant::now()).await? != Found::Revision(None))
+    }
+
+    async fn look_up(&self, key: &[u8], _due: Instant) -> Result<Found, CallError> {
         match self.reader.get(key).await {
-            Ok(found) => Ok(found.value.is_some()),
+            Ok(found) => Ok(Found::Revision(found.value.map(|value| value.revision))),
             // A read that fails with `Error::Deadline` may have been sent. A write that fails with it was
             // never sent.
             Err(error) => Err(failed(&error, error == Error::Deadline || is_unknown(&error))),

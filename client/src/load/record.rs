@@ -206,6 +206,11 @@ impl Record {
         (number == key && expected[..length] == *value).then_some(write)
     }
 
+    /// The highest acknowledged revision of the key with number `key`; 0 if it has none.
+    pub(super) fn revision(&self, key: u64) -> Index {
+        self.acknowledged[key as usize].revision
+    }
+
     /// Records an acknowledged write to the key with number `key`. If the store has returned no revision, the
     /// store can no longer be checked.
     pub(super) fn acknowledge(&mut self, key: u64, revision: Option<Index>, write: CallId) {

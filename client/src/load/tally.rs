@@ -63,6 +63,10 @@ impl Tally {
         }
     }
 
+    pub(super) fn record(&self) -> &Record {
+        &self.record
+    }
+
     fn is_measured(&self, intended: Instant) -> bool {
         intended >= self.window.begin
     }

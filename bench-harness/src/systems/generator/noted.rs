@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-use quorate_client::load::{CallError, Connection, KeyPrefix, Target, Workload, key_number};
+use quorate_client::load::{CallError, Connection, Found, KeyPrefix, Target, Workload, key_number};
 use quorate_protocol::Index;
 use smol::LocalExecutor;
 
@@ -123,12 +123,12 @@ impl<C: Connection> Connection for Noted<C> {
     }
 
     async fn read(&self, key: &[u8]) -> Result<(), CallError> {
-        self.find_due(key, Instant::now()).await.map(drop)
+        self.look_up(key, Instant::now()).await.map(drop)
     }
 
-    async fn find_due(&self, key: &[u8], due: Instant) -> Result<bool, CallError> {
+    async fn look_up(&self, key: &[u8], due: Instant) -> Result<Found, CallError> {
         self.1.journal().begin_call(false, Instant::now());
-        let result = self.0.find(key).await;
+        let result = self.0.look_up(key, due).await;
         self.1.journal().end_call(
             false,
             due,

@@ -6,7 +6,7 @@ use std::rc::{Rc, Weak};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
-use quorate_client::load::{CallError, Connection, QuorateConnection, Target, Workload};
+use quorate_client::load::{CallError, Connection, Found, QuorateConnection, Target, Workload};
 use quorate_client::{Error, Progress, Refusal};
 use quorate_protocol::response::Obstacle;
 use quorate_protocol::{Index, NodeSet};
@@ -159,8 +159,8 @@ impl Connection for GuestConnection {
         self.plain.read(key).await
     }
 
-    async fn find(&self, key: &[u8]) -> Result<bool, CallError> {
-        self.plain.find(key).await
+    async fn look_up(&self, key: &[u8], due: Instant) -> Result<Found, CallError> {
+        self.plain.look_up(key, due).await
     }
 
     async fn finish(&self) {
