@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bench_harness::systems::directories::on_disk;
-use quorate_client::Client;
+use quorate_client::{Builder, Client};
 use quorate_protocol::Durability;
 use quorate_server::server::ServerSettings;
 use quorate_server::testing::TestCluster;
@@ -42,11 +42,15 @@ pub(crate) struct Calls {
 impl Calls {
     /// Connects clients to the leader. Each call has this deadline.
     pub(crate) fn new(cluster: &TestCluster, clients: usize, deadline: Duration) -> Self {
+        Self::with(cluster, clients, || Client::builder().deadline(deadline))
+    }
+
+    /// Like [`new`](Self::new), for clients with the settings of `builder`.
+    pub(crate) fn with(cluster: &TestCluster, clients: usize, builder: impl Fn() -> Builder) -> Self {
         let leader = cluster.address(cluster.leader().unwrap()).unwrap();
         let executor = LocalExecutor::new();
         let connect = |_| {
-            let builder = Client::builder().servers([&leader]).deadline(deadline);
-            let (client, driver) = builder.build().unwrap();
+            let (client, driver) = builder().servers([&leader]).build().unwrap();
             executor.spawn(driver).detach();
             client
         };
