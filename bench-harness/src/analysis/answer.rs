@@ -16,12 +16,13 @@ use serde::Serialize;
 use super::judged;
 use super::names::settings_of;
 use super::outages::Outages;
-use super::question::Question;
+use super::question::{Question, compares_quorums};
 use super::receipts;
 use super::rows::{Row, rows as cases};
 use super::waits::{self, Stage, Wait};
 use crate::model::figures::{
-    Better, LAG_MAX, LAG_P50, LAG_P99, Limit, WRITE_MAX, WRITE_P50, WRITE_P99, WRITES_PER_S,
+    Better, LAG_MAX, LAG_P50, LAG_P99, Limit, READ_P50, READ_P99, READS_PER_S, STALE_SHARE, WRITE_MAX,
+    WRITE_P50, WRITE_P99, WRITES_PER_S,
 };
 use crate::model::grouping::group_by;
 use crate::model::plan::{Arrivals, Case, Plan, System};
@@ -140,6 +141,14 @@ pub(crate) struct AnswerRow {
     pub(crate) catch_up_s: Option<f64>,
     /// Whether the followers caught up in each run. None if none had to.
     pub(crate) caught_up: Option<bool>,
+    /// Answered reads per second. None if the load has no reads.
+    pub(crate) reads_per_second: Option<f64>,
+    /// The median latency of reads, in microseconds.
+    pub(crate) read_p50_us: Option<f64>,
+    /// The 99th percentile of the reads of all runs, in microseconds.
+    pub(crate) read_p99_us: Option<f64>,
+    /// The part of the reads that were stale. It is not rounded, so that it is 0 only if none was.
+    pub(crate) stale_share: Option<f64>,
 }
 
 impl AnswerRow {
@@ -157,6 +166,10 @@ impl AnswerRow {
             lag_p99_us: row.and_then(|row| row.of_repeats(&LAG_P99)).map(rounded),
             merged_lag_p99_us: row.and_then(|row| row.figure(&LAG_P99)).map(rounded),
             lag_max_us: row.and_then(|row| row.figure(&LAG_MAX)).map(rounded),
+            reads_per_second: row.and_then(|row| row.figure(&READS_PER_S)).map(rounded),
+            read_p50_us: row.and_then(|row| row.figure(&READ_P50)).map(rounded),
+            read_p99_us: row.and_then(|row| row.figure(&READ_P99)).map(rounded),
+            stale_share: row.and_then(|row| row.figure(&STALE_SHARE)),
             calls: row.map(Row::calls),
             failed: row.map(Row::failed),
             node_losses: settings.node_losses(quorum),
@@ -257,14 +270,23 @@ impl<'a> Group<'a> {
         self.lines.iter().position(|other| other.row.case_number == case_number)
     }
 
+    /// Whether there are several lines, and they differ only in where they read.
+    pub(crate) fn compares_reads(&self) -> bool {
+        differ_only_in_reads(&Vec::from_iter(self.lines.iter().map(|line| line.row.case)))
+    }
+
     fn named(title: String, mut lines: Vec<Line<'a>>) -> Self {
         let cases: Vec<_> = lines.iter().map(|line| line.row.case).collect();
         let has_builds = cases.iter().any(|case| matches!(case.system, System::Build(_)));
-        let has_one_quorum = cases.iter().all(|case| case.quorum == cases[0].quorum);
+        let has_one_quorum = !compares_quorums(cases.iter().copied());
+        let compares_reads = differ_only_in_reads(&cases);
         for ((line, settings), case) in lines.iter_mut().zip(settings_of(&cases)).zip(&cases) {
             line.name = match &case.system {
                 System::Build(_) => "other build".to_owned(),
                 _ if has_builds => "this build".to_owned(),
+                _ if compares_reads => {
+                    format!("{} ({})", case.load.read_from.name(), case.load.read_from.consistency())
+                }
                 _ if settings.is_empty() => format!("n = {}", case.quorum),
                 _ if has_one_quorum => settings,
                 _ => format!("n = {}, {settings}", case.quorum),
@@ -272,6 +294,12 @@ impl<'a> Group<'a> {
         }
         Self { title: if title.is_empty() { cases[0].place.clone() } else { title }, lines }
     }
+}
+
+fn differ_only_in_reads(cases: &[&Case]) -> bool {
+    let [first, others @ ..] = cases else { return false };
+    let differs = |case: &&Case| case != first && case.reading_from(first.load.read_from) == **first;
+    !others.is_empty() && others.iter().all(differs)
 }
 
 /// Returns the rows of the summary table. Rows with the same settings follow each other, by rising quorum.
@@ -596,7 +624,7 @@ mod tests {
         let read: serde_json::Value = serde_json::from_str(&json).unwrap();
         let page = include_str!("../../../docs/report-format.md");
         let row = read["answer"]["quorums"][1].as_object().unwrap();
-        assert_eq!((row.len(), &row["quorum"], &row["durability"]), (46, &2.into(), &"fsync".into()));
+        assert_eq!((row.len(), &row["quorum"], &row["durability"]), (50, &2.into(), &"fsync".into()));
         for name in row.keys() {
             assert!(page.contains(&format!("`{name}`")), "{name}");
         }

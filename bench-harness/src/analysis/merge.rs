@@ -172,6 +172,7 @@ fn sum_runs(first: &Run, runs: &[&Run]) -> anyhow::Result<Run> {
         receipts: merge_receipts(runs)?,
         ids: runs.iter().flat_map(|run| run.ids.clone()).collect(),
         reads_missed: runs.iter().map(|run| run.reads_missed).sum(),
+        reads_stale: runs.iter().map(|run| run.reads_stale).sum(),
         stall_max_us: runs.iter().filter_map(|run| run.stall_max_us).max(),
         stops: stops(runs, began_unix_ms),
         case: loaded_by(runs.len() as u32, &first.case),

@@ -20,6 +20,7 @@ pub(crate) mod outages;
 pub(crate) mod pairs;
 pub(crate) mod predict;
 pub(crate) mod question;
+pub(crate) mod reads;
 pub(crate) mod receipts;
 pub(crate) mod rows;
 pub(crate) mod scale;

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::plan::{
-    Arrivals, Case, Distribution, Fault, FaultTarget, LeaderSettings, Plan, ReadFrom, System,
-};
+use crate::model::plan::{Arrivals, Case, Distribution, Fault, FaultTarget, LeaderSettings, Plan, System};
 use crate::model::units::{count, counted, format_duration, percent};
 
 /// The default of `--keys`.
@@ -131,9 +129,7 @@ fn aspects(case: &Case) -> Vec<Aspect> {
         (reads, _) if matches!(case.system, System::ReplicationModel(_)) => {
             format!("{} % reads", percent(reads))
         }
-        (reads, ReadFrom::Leader) => format!("{} % reads from the leader", percent(reads)),
-        (reads, ReadFrom::Followers) => format!("{} % reads from followers", percent(reads)),
-        (reads, ReadFrom::Replicas) => format!("{} % reads from all replicas", percent(reads)),
+        (reads, from) => format!("{} % {}", percent(reads), from.in_words()),
     };
     let arrivals = match load.arrivals {
         Arrivals::Closed => "closed loop".to_owned(),

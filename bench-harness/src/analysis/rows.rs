@@ -128,7 +128,7 @@ impl<'a> Row<'a> {
     /// Returns a figure as tables and charts show it. A tail or a share is that of the calls of all runs.
     pub(crate) fn figure(&self, figure: &Figure) -> Option<f64> {
         match figure.unit {
-            Unit::Share => figure.share_of(&self.runs),
+            Unit::Share if figure.counts_failures() => figure.share_of(&self.runs),
             _ if figure.is_tail() => self.tails.at(figure),
             _ => self.of_repeats(figure),
         }

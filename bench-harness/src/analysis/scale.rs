@@ -46,6 +46,15 @@ impl Line<'_> {
         self.row.case.load.reads >= 1.0
     }
 
+    /// The calls in words, such as `session reads`.
+    pub(crate) fn calls(&self) -> String {
+        if self.reads() {
+            format!("{} reads", self.row.case.load.read_from.consistency())
+        } else {
+            "writes".to_owned()
+        }
+    }
+
     /// The size of a case in words. It has the replicas if they matter.
     pub(crate) fn size(&self, case: &Case) -> String {
         let shards = counted(case.shards.unwrap_or(1).into(), "shard");

@@ -37,8 +37,10 @@ fn compare_with<'a>(
 ) -> Option<Comparison<'a>> {
     let ours = &group.lines.iter().find(|line| line.row.case.system == *subject)?.row;
     let is_of_throughput = ours.is_closed();
-    let figure =
-        |run: &Run| Some(if is_of_throughput { run.calls().per_second } else { run.calls().latency_us.p50 });
+    let figure = |run: &Run| {
+        let calls = if run.case.load.is_mostly_reads() { run.reads.as_ref()? } else { &run.writes };
+        Some(if is_of_throughput { calls.per_second } else { calls.latency_us.p50 })
+    };
     let ratio = |Line { row, name, .. }: &'a Line<'_>| {
         let pairs = ours.values(figure).into_iter().zip(row.values(figure));
         let ratios: Vec<_> =

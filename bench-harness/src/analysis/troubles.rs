@@ -15,6 +15,10 @@ const STALL_FACTOR: f64 = 4.0;
 pub(crate) enum Trouble<'a> {
     /// Acknowledged writes were lost, or replicas differ.
     Lost,
+    /// Linearizable reads have missed acknowledged writes.
+    StaleReads {
+        stale: u64,
+    },
     NoLeader {
         silent: Vec<u8>,
     },
@@ -87,8 +91,9 @@ pub(crate) struct Finding<'a> {
 type Check = for<'a> fn(&Row<'a>) -> Option<Trouble<'a>>;
 
 /// All checks, the most serious first.
-const CHECKS: [Check; 11] = [
+const CHECKS: [Check; 12] = [
     |row| in_any_run(row, lost),
+    |row| in_any_run(row, stale_reads),
     |row| in_any_run(row, no_leader),
     |row| in_any_run_of_backlog(row, call_backlog),
     |row| in_any_run_of_backlog(row, follower_backlog),
@@ -259,6 +264,11 @@ fn stall(run: &Run) -> Option<Trouble<'_>> {
 fn new_leader(run: &Run) -> Option<Trouble<'_>> {
     let seen = run.leaders.last()?;
     run.case.faults.is_empty().then_some(Trouble::NewLeader { t_s: seen.t_s, node: seen.node })
+}
+
+fn stale_reads(run: &Run) -> Option<Trouble<'_>> {
+    let stale = run.reads_stale?;
+    (stale > 0 && run.case.load.read_from.is_linearizable()).then_some(Trouble::StaleReads { stale })
 }
 
 fn missed(run: &Run) -> Option<Trouble<'_>> {

@@ -92,6 +92,7 @@ impl Stage {
         let pulse: Vec<_> = pulse.into_iter().filter_map(|at| at.checked_duration_since(since)).collect();
         let mut run = tally.into_run(&load, since, end, &pulse)?;
         run.reads_missed = (run.reads.is_some() && case.is_filled()).then(|| control.missed());
+        run.reads_stale = case.counts_stale_reads().then(|| control.stale());
         run.receipts = self.system.take_receipts();
         self.runs.push(run);
         self.record = Some(load.record);

@@ -131,6 +131,7 @@ impl<'a> Tally<'a> {
             style: None,
             ids: vec![format!("{:016x}", fastrand::u64(..))],
             reads_missed: None,
+            reads_stale: None,
             stall_max_us: Some(stall.unwrap_or_default().as_micros() as u64),
             stops: (has_writes || journal.is_some()).then(|| stops::longest(stops, load.elapsed)),
         })

@@ -7,6 +7,7 @@ use super::document::{Document, Paragraph};
 use super::troubles::waited;
 use crate::analysis::advice::{self, AtRisk, Degraded, Pitfall, Verdict};
 use crate::analysis::answer::{self, AnswerRow, Group, Stop};
+use crate::analysis::question::Question;
 use crate::model::report::{PeerDescription, Report};
 use crate::model::statistics::Spread;
 use crate::model::units::{counted, listed, shown_us, us, without_writes};
@@ -211,6 +212,9 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
     let peers = report.runs.iter().filter_map(|run| run.peer.as_ref());
     let weaker_guarantees: BTreeSet<_> = peers.filter(|peer| peer.is_weaker()).map(guarantee).collect();
     let pitfalls = advice::pitfalls(report).into_iter().map(|pitfall| match pitfall {
+        Pitfall::FullLoad if Question::of(report) == Question::Reads => {
+            "At full load, latency is mostly queueing. Try --read-from leader,spread,nearest --rate 1k next."
+        }
         Pitfall::FullLoad => "At full load, latency is mostly queueing. Try --quorum all --rate 1k next.",
         Pitfall::LargerQuorumIsFaster => {
             "A larger n waits for more, so a gain comes from how the nodes share this machine."

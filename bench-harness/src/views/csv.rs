@@ -18,7 +18,7 @@ use crate::model::units::rounded;
 type Column<T> = (&'static str, fn(&T) -> String);
 
 /// The columns of the summary table. Each has the name of its field in the JSON file.
-const QUORUM: [Column<AnswerRow>; 46] = [
+const QUORUM: [Column<AnswerRow>; 50] = [
     ("quorum", |row| row.quorum.to_string()),
     ("replicas", |row| row.replicas.to_string()),
     ("durability", |row| row.durability.clone()),
@@ -65,6 +65,10 @@ const QUORUM: [Column<AnswerRow>; 46] = [
     ("downtime_ended", |row| optional(row.downtime_ended)),
     ("catch_up_s", |row| optional(row.catch_up_s)),
     ("caught_up", |row| optional(row.caught_up)),
+    ("reads_per_second", |row| optional(row.reads_per_second)),
+    ("read_p50_us", |row| optional(row.read_p50_us)),
+    ("read_p99_us", |row| optional(row.read_p99_us)),
+    ("stale_share", |row| optional(row.stale_share)),
 ];
 
 const CASE: [Column<Run>; 4] = [
@@ -129,7 +133,7 @@ const RUN: [Column<Run>; 38] = [
 
 /// Columns that were added in later versions. They come last, so that programs that find a column by its
 /// position keep working.
-const RUN_LAST: [Column<Run>; 22] = [
+const RUN_LAST: [Column<Run>; 24] = [
     ("tls", |run| run.case.tls.to_string()),
     ("without_writes_max_s", |run| optional(run.without_writes_max_s().map(rounded))),
     ("place", |run| run.case.place.clone()),
@@ -152,6 +156,8 @@ const RUN_LAST: [Column<Run>; 22] = [
     ("recovered", |run| optional(RECOVERY.known(run).map(f64::is_finite))),
     ("recovery_s", |run| optional(RECOVERY.known(run).filter(|time| time.is_finite()))),
     ("lost_writes", |run| optional(run.disk_loss().map(|loss| loss.lost_writes))),
+    ("read_from", |run| optional(run.reads.as_ref().map(|_| run.case.load.read_from.name()))),
+    ("reads_stale", |run| optional(run.reads_stale)),
 ];
 
 const FOLLOWER: [Column<Follower>; 14] = [

@@ -17,7 +17,7 @@ const OF_FAULTS: [Figure; 4] = [figures::FAILOVER, figures::GOODPUT, figures::RE
 
 const FAILURES: [Figure; 3] = [figures::REFUSED, figures::UNKNOWN, figures::UNSENT];
 
-const TERMS: [(&str, &str); 16] = [
+const TERMS: [(&str, &str); 17] = [
     ("n", "how many replicas, the leader included, hold a write durably before it is acknowledged"),
     (
         "latency",
@@ -30,6 +30,10 @@ const TERMS: [(&str, &str); 16] = [
          overlap, and its 99 % confidence interval includes zero",
     ),
     ("lag", "from a write's append at the leader until it knows that the slowest follower holds it"),
+    (
+        "stale read",
+        "a read that missed a write which was acknowledged, to any client, before the read was sent",
+    ),
     ("max writes/s", "the most writes per second under any load that was measured"),
     ("downtime", "the longest time in which writes waited or failed, and none succeeded"),
     ("failover", "the time until a leader took writes again, from probes that try again at once"),

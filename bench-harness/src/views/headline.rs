@@ -1,7 +1,7 @@
 //! The title and the answer of each kind of report.
 
 use super::document::Paragraph;
-use super::{advice, builds, faults, models, scale, spread, troubles, versus};
+use super::{advice, builds, faults, models, reads, scale, spread, troubles, versus};
 use crate::analysis::answer::{self, Group, Line};
 use crate::analysis::models::columns;
 use crate::analysis::question::Question;
@@ -20,6 +20,7 @@ pub(super) fn title(question: Question) -> &'static str {
         Question::Quorums => "What a quorum costs",
         Question::Receipts => "What a quorum costs in your cluster",
         Question::Speed => "Latency, throughput and replication lag",
+        Question::Reads => "How fast and how stale reads are",
         Question::Search => "The maximum throughput that meets a goal",
         Question::Versus => "Quorate beside other stores",
         Question::Builds => "This build beside another",
@@ -74,6 +75,7 @@ fn conclusion(report: &Report, groups: &[Group<'_>]) -> Vec<Paragraph> {
             .filter_map(|line| scale::rebalance(&line.row))
             .chain(apart(rate(groups)))
             .collect(),
+        Question::Reads => reads::conclusion(groups),
         Question::Search => apart(report.goal.iter().map(slo::sentence)),
         Question::Versus => {
             versus::paragraphs(report).unwrap_or_else(|| groups.iter().filter_map(compare_stores).collect())
@@ -165,9 +167,9 @@ fn recovery(row: &Row<'_>) -> Option<String> {
 /// The main figures of one case, or the range of several.
 fn speed(group: &Group<'_>) -> Option<String> {
     let first = &group.lines[0].row;
-    let (call, rate, latency) = match first.case.load.reads < 1.0 {
-        true => ("write", &WRITES_PER_S, &WRITE_P50),
-        false => ("read", &READS_PER_S, &READ_P50),
+    let (call, rate, latency) = match first.case.load.is_mostly_reads() {
+        true => ("read", &READS_PER_S, &READ_P50),
+        false => ("write", &WRITES_PER_S, &WRITE_P50),
     };
     if group.lines.len() > 1 {
         let mut lines: Vec<_> =
@@ -199,7 +201,11 @@ fn compare_stores(group: &Group<'_>) -> Option<Paragraph> {
             format!("{of_medians:.2} × that of {store}{range}")
         });
         let subject = if comparison.is_of_proxy { "The Redis proxy" } else { "Quorate" };
-        let figure = if comparison.is_of_throughput { "throughput" } else { "median latency" };
+        let figure = match (comparison.is_of_throughput, group.lines[0].row.case.load.is_mostly_reads()) {
+            (true, _) => "throughput",
+            (false, true) => "median read latency",
+            (false, false) => "median latency",
+        };
         format!("{subject}'s {figure}{} is {}.", title_suffix(group), listed(&Vec::from_iter(ratios)))
     };
     let comparisons = stores::compare(group);

@@ -22,6 +22,7 @@ mod models;
 mod overview;
 mod page;
 pub(crate) mod prediction;
+mod reads;
 mod receipts;
 mod remarks;
 mod scale;

@@ -1,9 +1,9 @@
 //! The table with a line for each case.
 
 use super::document::{Block, Document};
-use super::faults;
 use super::spread::Detail;
 use super::summary::{signed, title};
+use super::{faults, reads};
 use crate::analysis::answer::{self, Group, Line};
 use crate::analysis::missing::{self, Missing};
 use crate::analysis::question::Question;
@@ -31,30 +31,41 @@ pub(super) fn table(document: &mut Document, report: &Report) {
             document.add(Block::Legend("Over: writes had not resumed when the load ended.".to_owned()));
         }
     }
+    let question = Question::of(report);
     if is_single {
-        one_case(document, &lines[0].row);
+        one_case(document, &lines[0].row, question);
+    } else if question == Question::Reads {
+        return reads::table(document, &groups);
     } else if !has_faults {
-        let question = Question::of(report);
         several_cases(document, &groups, |group, line| columns(report, question, group, line));
         let uncertain = lines.iter().find(|line| line.added_us().is_some() && !line.row.differs_clearly);
-        let legend = match uncertain.filter(|_| question != Question::Versus).map(|line| line.row.runs.len())
+        if question != Question::Versus
+            && let Some(line) = uncertain
         {
-            None => return,
-            Some(..PAIRS_MIN) => "? Too few runs to tell this difference from chance. Use --repeats 5.",
-            Some(..5) => "? The ranges overlap, so this difference may be chance. Use --repeats 5.",
-            Some(_) => "? The ranges overlap, so this difference may be chance.",
-        };
-        document.add(Block::Legend(legend.to_owned()));
+            let legend = match line.row.runs.len() {
+                ..PAIRS_MIN => "? Too few runs to tell this difference from chance. Use --repeats 5.",
+                PAIRS_MIN..5 => "? The ranges overlap, so this difference may be chance. Use --repeats 5.",
+                _ => "? The ranges overlap, so this difference may be chance.",
+            };
+            document.add(Block::Legend(legend.to_owned()));
+        }
+    }
+    // Whatever the question, the reads of followers are not to be judged without their staleness.
+    if question != Question::Reads && lines.iter().any(|line| line.row.case.load.reads_at_followers()) {
+        reads::table(document, &groups);
     }
 }
 
 /// A single case has room for its percentiles.
-fn one_case(document: &mut Document, row: &Row<'_>) {
-    let series = [
+fn one_case(document: &mut Document, row: &Row<'_>, question: Question) {
+    let mut series = [
         ("write latency", Series::Writes),
         ("replication lag", Series::Lag),
         ("read latency", Series::Reads),
     ];
+    if question == Question::Reads {
+        series.rotate_right(1);
+    }
     let lines = series.into_iter().filter_map(|(name, series)| {
         let tail = if series == Series::Lag { cell } else { faults::tail };
         let [p99, p99_9] = [P99, P99_9].map(|at| tail(row, &Figure::time(series, at)));
@@ -64,7 +75,7 @@ fn one_case(document: &mut Document, row: &Row<'_>) {
     document.table("", ["", &range_title("median", row), "p99", "p99.9", "max"], lines);
 }
 
-fn several_cases(
+pub(super) fn several_cases(
     document: &mut Document,
     groups: &[Group<'_>],
     columns: impl Fn(&Group<'_>, &Line<'_>) -> Vec<Column>,
@@ -144,7 +155,7 @@ pub(super) fn cell(row: &Row<'_>, figure: &Figure) -> Option<String> {
     Some(reason.to_owned())
 }
 
-fn median_cell(row: &Row<'_>, series: Series) -> Option<String> {
+pub(super) fn median_cell(row: &Row<'_>, series: Series) -> Option<String> {
     let median = Figure::time(series, P50);
     row.figure(&median).map(|_| with_range(row, &median, Detail::Brief)).or_else(|| cell(row, &median))
 }

@@ -36,8 +36,9 @@ pub(super) fn table(document: &mut Document, report: &Report, lines: &[Line<'_>]
             (false, _) => {
                 &format!("writes to shards of {}", counted(lines[0].row.case.replicas.into(), "replica"))
             }
+            (true, ReadFrom::Leader) => "reads from the leaders",
             (true, ReadFrom::Replicas) => "session reads, spread over the replicas",
-            (true, _) => "reads from the leaders",
+            (true, read_from) => read_from.in_words(),
         };
         let title = format!("{calls}: {} keys of {}", show_count(load.keys), load.value_bytes);
         (title, lines.iter().map(cells).collect())
@@ -93,7 +94,8 @@ pub(super) fn sentences(lines: &[Line<'_>]) -> Vec<String> {
                 percent(resident)
             )
         });
-        let (calls, times) = (if line.reads() { "reads" } else { "writes" }, remarks::times(line.ratio()?));
+        let times = remarks::times(line.ratio()?);
+        let calls = line.calls();
         Some(format!("With {size}, the rate of {calls} is {times} that with {first}{memory}."))
     };
     groups(lines).filter_map(of_group).collect()

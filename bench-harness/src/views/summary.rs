@@ -20,7 +20,7 @@ use crate::model::floor::link_between;
 use crate::model::plan::{Case, Fault, NodeLink};
 use crate::model::report::Report;
 use crate::model::statistics::median;
-use crate::model::units::{counted, format_duration, listed, show_seconds, show_us, us};
+use crate::model::units::{counted, format_duration, listed, percent, show_seconds, show_us, us};
 
 /// A table with more lines than this is too long to be continued below itself, or to have every caveat after it.
 const SHORT_LINES: usize = 6;
@@ -69,7 +69,7 @@ pub(super) fn figures(report: &Report, detail: Detail) -> Document {
         Question::Versus if !sections(report).is_empty() => versus::figures(&mut document, report, detail),
         // The tables of all cases have the full figures of the overview.
         _ if detail == Detail::Full => {}
-        Question::Quorums | Question::Speed | Question::Search | Question::Versus => {
+        Question::Quorums | Question::Speed | Question::Reads | Question::Search | Question::Versus => {
             overview::table(&mut document, report)
         }
     }
@@ -102,6 +102,9 @@ pub(super) fn caption(report: &Report, groups: &[Group<'_>]) -> Vec<String> {
         further = vec![models::caption(column.row.case)];
     } else if cases.iter().all(|case| case.quorum == first.case.quorum) {
         words.insert(0, format!("n = {}", first.case.quorum));
+    }
+    if groups[0].compares_reads() {
+        further.insert(0, format!("{} % reads", percent(first.case.load.reads)));
     }
     if rows
         .iter()

@@ -30,6 +30,12 @@ pub(super) fn describe(trouble: &Trouble<'_>) -> String {
         Trouble::Lost => {
             "ACKNOWLEDGED WRITES WERE LOST, OR REPLICAS DIFFER: do not rely on the other results".to_owned()
         }
+        Trouble::StaleReads { stale } => {
+            format!(
+                "LINEARIZABLE READS WERE STALE, {} in one run: please report this bug",
+                show_count(*stale)
+            )
+        }
         Trouble::NoLeader { silent } if silent.is_empty() => "No node led at the end".to_owned(),
         Trouble::NoLeader { silent } => {
             format!("No node led at the end, and {} did not answer", named_nodes(silent))

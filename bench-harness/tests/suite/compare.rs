@@ -109,6 +109,7 @@ fn run(case: &Case, repeat: u32, per_second: f64) -> Run {
         style: None,
         ids: Vec::new(),
         reads_missed: None,
+        reads_stale: None,
         stall_max_us: None,
         stops: None,
         sampled_lag_max_us: None,

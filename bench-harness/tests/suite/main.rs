@@ -20,6 +20,7 @@ mod models;
 mod nohup;
 mod overload;
 mod peers;
+mod reads;
 mod rotation;
 #[cfg(any(feature = "redis", feature = "postgres", feature = "etcd"))]
 mod running_peers;

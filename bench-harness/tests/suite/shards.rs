@@ -44,23 +44,24 @@ fn scale_divides_the_keys_among_shards_and_no_node_exceeds_its_capacity() {
         "scale --shards 1,2 --replicas 1,2 --keys 100 --duration 250ms --capacity 1MB/s",
     );
     let nodes: Vec<_> = report.runs.iter().map(|run| (run.shards.len(), run.nodes.len())).collect();
-    assert_eq!(nodes, [(1, 3), (2, 6), (1, 1), (1, 2)]);
-    for (run, serving) in report.runs.iter().zip([1.0, 2.0, 1.0, 2.0]) {
+    assert_eq!(nodes, [(1, 3), (2, 6), (1, 1), (1, 2), (1, 1), (1, 2)]);
+    for (run, serving) in report.runs.iter().zip([1.0, 2.0, 1.0, 2.0, 1.0, 2.0]) {
         assert_all_keys_were_found(run);
+        assert_eq!(run.case.load.clients, 1, "as in an application");
         assert!(run.calls().per_second * 4096.0 <= serving * 1e6, "{}: {}", run.case, run.calls().per_second);
     }
     let [one, two] = [0, 1].map(|case| report.runs[case].shards[0].store_memory_bytes);
     assert!(two < one * 3 / 4, "{two} of {one}");
     for words in [
         "With 2 shards, the rate of writes",
-        "With 2 replicas, the rate of reads",
+        "With 2 replicas, the rate of linearizable reads",
+        "With 2 replicas, the rate of session reads",
         "capacity is emulated",
-        "session reads",
     ] {
         assert!(printed.contains(words), "{words}: {printed}");
     }
     let page = std::fs::read_to_string(directory.path().join("out/report.html")).unwrap();
-    assert!(page.contains("<h1>With 2 shards") && page.contains("2 replicas: reads"));
+    assert!(page.contains("<h1>With 2 shards") && page.contains("2 replicas: linearizable reads"));
 }
 
 #[test]

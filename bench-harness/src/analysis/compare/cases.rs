@@ -47,6 +47,12 @@ pub(super) fn is_same(one: &Case, other: &Case) -> bool {
     identity(one) == identity(other)
 }
 
+/// Whether all cases of a report have the same `--read-from`. Each case of two such reports has at most one counterpart,
+/// even if that reads elsewhere.
+pub(super) fn read_from_one_place(all: &[Repeats<'_>]) -> bool {
+    all.iter().all(|repeats| repeats.case.load.read_from == all[0].case.load.read_from)
+}
+
 fn identity(case: &Case) -> Case {
     let mut same = case.clone();
     same.load.duration = Duration::ZERO;
@@ -125,6 +131,10 @@ pub(super) fn differences(before: &Case, after: &Case) -> Vec<Remark> {
     if before.probes_per_second != after.probes_per_second {
         let (before, after) = (before.probes_per_second, after.probes_per_second);
         remarks.push(Remark::note(format!("probes per second: {before} in A, {after} in B")));
+    }
+    if before.load.read_from != after.load.read_from {
+        let [before, after] = [before, after].map(|case| case.load.read_from.in_words());
+        remarks.push(Remark::warning(format!("A has {before}, and B has {after}")));
     }
     if before.leadership != after.leadership {
         let [before, after] = [before, after].map(|case| case.leadership.to_string());

@@ -2,7 +2,8 @@
 //! repeated runs with each other.
 //!
 //! Runs of two reports are compared if they measured the same case: the same cluster configuration, load and
-//! faults. A statistical test compares their figures, such as writes per second. The
+//! faults. If each report reads from only one place, these places may differ. A statistical test compares their figures,
+//! such as writes per second. The
 //! test needs several runs of the case in each report. With fewer runs there is no verdict. Other differences
 //! between the reports, such as another machine, are listed above the figures.
 //!
@@ -153,8 +154,13 @@ impl Comparison {
         let remarks = context::differences(before, after);
         let [befores, mut afters] = [before, after].map(cases::repeats);
         let (mut common, mut only_before) = (Vec::new(), Vec::new());
+        let has_one_place = [&befores, &afters].into_iter().all(|all| cases::read_from_one_place(all));
         for before in &befores {
-            match afters.iter().position(|after| cases::is_same(before.case, after.case)) {
+            let is_counterpart = |after: &Repeats<'_>| {
+                let read_from = if has_one_place { after.case } else { before.case }.load.read_from;
+                cases::is_same(&before.case.reading_from(read_from), after.case)
+            };
+            match afters.iter().position(is_counterpart) {
                 Some(index) => common.push((before, afters.remove(index))),
                 None => only_before.push(cases::describe(before.case)),
             }

@@ -62,7 +62,8 @@ This takes about three minutes; more --repeats show smaller changes. Build both 
 quorate-server, memory counts only if --metric names it, as the nodes of this build run the larger bench-harness.
 
 A verdict on two reports needs repeats: with the default --alpha, at least five of each case in both reports (--repeats 5). Single \
-runs get none. Cases are compared if cluster, load and faults are the same, whatever their duration. The more metrics \
+runs get none. Cases are compared if cluster, load and faults are the same, whatever their duration. So are \
+two reports that differ in --read-from. The more metrics \
 are compared, the larger a change must be to be told from chance. So a check in CI should name only the metrics that \
 count: --metric writes/s,p99 --tolerance 5%.
 
@@ -177,6 +178,7 @@ pub struct Builds {
 impl Builds {
     /// Makes a plan in which the build at `path` is the baseline of this one.
     pub fn plan(&self, path: &Path) -> Result<Plan, Failure> {
+        self.load.check_read_from(false).map_err(Failure::WrongUse)?;
         let systems = [System::Build(path.display().to_string()), System::Quorate];
         let mut loads = self.load.loads(&[CLIENTS], false);
         loads.iter_mut().for_each(|load| self.load.shorten(load, DURATION));

@@ -50,9 +50,10 @@ pub struct LoadOptions {
     #[arg(long, value_name = "PERCENT", default_value = "0%", value_parser = parse_percent, help_heading = "Load")]
     pub reads: f64,
 
-    /// Which nodes answer reads
-    #[arg(long, value_enum, default_value_t = ReadFrom::Leader, help_heading = "Load")]
-    pub read_from: ReadFrom,
+    /// Which nodes answer reads; a list compares their rate, latency and staleness
+    #[arg(long, value_enum, value_name = "WHERE[,…]", value_delimiter = ',', default_value = "leader")]
+    #[arg(action = clap::ArgAction::Set, help_heading = "Load")]
+    pub read_from: Vec<ReadFrom>,
 
     /// Size of each value, such as 100B, or a range 100B-4KiB; at least 12B, as 12 bytes identify the write
     #[arg(long, value_name = "B[,B…]", default_value = "100B", help_heading = "Load")]
@@ -88,7 +89,7 @@ pub struct LoadOptions {
     pub seed: u64,
 
     /// Measurements per second, at each follower, of the delay until an acknowledged write can be read there;
-    /// 0: none. Without this option, they add at most 2 % to the load
+    /// 0: none. Without this option, they add at most 2 % to the load, unless its reads may be stale
     #[arg(long, value_name = "N", default_value_t = PROBES_PER_SECOND, help_heading = "Load")]
     #[arg(value_parser = parse_count::<u32>)]
     pub probes: u32,
@@ -101,7 +102,7 @@ impl LoadOptions {
         load.warmup = if self.has("--warmup") { load.warmup } else { SHORT_WARMUP.min(duration / 5) };
     }
 
-    /// Makes one load for each combination of rate, number of clients and value size. `clients` has the
+    /// Makes one load for each combination of rate, number of clients, value size and --read-from. `clients` has the
     /// numbers of clients to use without --clients. `searches` is true if the harness will choose a
     /// rate, as for --slo.
     pub(super) fn loads(&self, clients: &[u32], searches: bool) -> Vec<Load> {
@@ -124,7 +125,7 @@ impl LoadOptions {
                         in_flight,
                         arrivals: *arrivals,
                         reads: self.reads,
-                        read_from: self.read_from,
+                        read_from: self.read_from[0],
                         value_bytes: *value_bytes,
                         keys: self.keys,
                         key_bytes: self.key_size,
@@ -136,6 +137,21 @@ impl LoadOptions {
                 }
             }
         }
-        loads
+        // Without reads, all values of --read-from would be the same load.
+        let places = if self.reads > 0.0 { &self.read_from[..] } else { &self.read_from[..1] };
+        let at = |&read_from| loads.iter().map(move |load| Load { read_from, ..load.clone() });
+        places.iter().flat_map(at).collect()
+    }
+
+    /// Checks the list of --read-from. `has_other_stores` is true if any other store than Quorate is measured.
+    pub(super) fn check_read_from(&self, has_other_stores: bool) -> Result<(), String> {
+        let places = &self.read_from;
+        if (1..places.len()).any(|at| places[..at].contains(&places[at])) {
+            return Err("--read-from has a value twice: name each value once".to_owned());
+        }
+        if has_other_stores && places.len() > 1 {
+            return Err("other stores always read from their leader: give --read-from one value".to_owned());
+        }
+        Ok(())
     }
 }

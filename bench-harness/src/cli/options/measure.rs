@@ -256,6 +256,7 @@ impl Measure {
     }
 
     fn plan_of_options(&self, connected: u8) -> Result<Plan, String> {
+        self.load.check_read_from(self.target.is_some())?;
         let switches = if let Tls::Switches(List(switches)) = &self.tls { &switches[..] } else { &[false] };
         let mut cases = Vec::new();
         for load in self.load.loads(&[CLIENTS], self.slo.is_some() || self.overloads()) {
@@ -282,11 +283,13 @@ impl Measure {
             cases.iter_mut().for_each(|case| self.load.shorten(&mut case.load, duration));
         }
         let rotation = (cases.len() > 1 && !self.in_order).then_some(Rotation::USUAL);
+        // Probes tell for how long reads are stale. All cases get them, so that they have the same load.
+        let needs_probes = self.asks_for_probes() || cases.iter().any(|case| case.load.allows_stale_reads());
         Ok(Plan {
             repeats,
             shuffle: repeats > 1 && !self.in_order,
             rotation,
-            calls_per_probe: (!self.asks_for_probes()).then_some(CALLS_PER_PROBE),
+            calls_per_probe: (!needs_probes).then_some(CALLS_PER_PROBE),
             ..Plan::new(self.load.seed, cases)
         })
     }

@@ -88,6 +88,8 @@ Examples:
       open loop: 2,000 calls a second, whatever the delay
   bench-harness --leader 1 --quorum all --link 3=5ms±1ms
       one follower is far away
+  bench-harness --reads 95% --read-from leader,spread,nearest --keys 100
+      where to read: how fast reads are there, and how stale
   bench-harness --fault '3s pause follower' --fault '6s resume follower'
       one follower is paused for three seconds
   bench-harness --scenario catch-up --backlog 64MiB
@@ -168,7 +170,7 @@ pub enum Command {
     Quorums(QuorumSweep),
     /// Measure how Quorate scales with shards and replicas
     ///
-    /// Measures writes and memory over shards, and reads over replicas, in 90 s.
+    /// Measures writes and memory over shards, and reads over replicas, in two minutes.
     Scale(Scale),
     /// Measure one leader, multi-leader and leaderless replication
     ///

@@ -16,17 +16,17 @@ use crate::model::units::{parse_count, parse_duration};
 /// Large values fill a link with few calls, so that the processors have time to spare.
 const VALUE_BYTES: u64 = 4 << 10;
 
-/// The clients and their calls in flight are enough to keep several nodes busy, but queue only briefly at one node.
-const CLIENTS: u32 = 4;
-const IN_FLIGHT: u32 = 12;
+/// The calls in flight are enough to keep several nodes busy, but queue only briefly at one node. They are all of one
+/// client, as in an application. Several clients would hide it if each used only one node.
+const IN_FLIGHT: u32 = 48;
 
 /// Highest number of keys in the read cases. Few keys suffice, as these cases do not measure memory.
 const READ_KEYS_MAX: u64 = 1_000;
 
 const HELP: &str = "\
 All nodes share this machine's CPUs, so more of them cannot do more. That is why each node gets an emulated \
-capacity: its link to the clients carries only --capacity each way. Values have 4 KiB. Each shard has 3 replicas, and \
-reads are session reads that are spread over all replicas.";
+capacity: its link to the clients carries only --capacity each way. Values have 4 KiB. Each shard has 3 replicas. One \
+client makes all calls: linearizable reads with ReadFrom::Spread, and session reads with its default settings.";
 
 /// A measurement of both ways to scale.
 #[derive(clap::Args, Clone, Debug)]
@@ -67,10 +67,10 @@ pub struct Scale {
 }
 
 impl Scale {
-    /// Makes a plan for each number of shards, and then for each of replicas.
+    /// Makes a plan for each number of shards, and then for each kind of reads and each number of replicas.
     pub fn plan(&self) -> Result<Plan, Failure> {
         let writes = Load {
-            clients: CLIENTS,
+            clients: 1,
             in_flight: IN_FLIGHT,
             arrivals: Arrivals::Closed,
             reads: 0.0,
@@ -84,7 +84,12 @@ impl Scale {
             warmup: self.duration / 10,
         };
         let keys = self.keys.min(READ_KEYS_MAX);
-        let reads = Load { reads: 1.0, read_from: ReadFrom::Replicas, keys, ..writes.clone() };
+        let reads = [ReadFrom::Spread, ReadFrom::Nearest].map(|read_from| Load {
+            reads: 1.0,
+            read_from,
+            keys,
+            ..writes.clone()
+        });
         let case = |shards, replicas: u8, load: &Load| Case {
             shards: Some(shards),
             capacity: Some(self.capacity),
@@ -94,7 +99,8 @@ impl Scale {
             ..Case::new(replicas, replicas / 2 + 1, Durability::Fsync, load.clone())
         };
         let cases = self.shards.0.iter().map(|shards| case(*shards, 3, &writes));
-        let cases = cases.chain(self.replicas.0.iter().map(|replicas| case(1, *replicas, &reads)));
+        let of_reads = |load| self.replicas.0.iter().map(move |replicas| case(1, *replicas, load));
+        let cases = cases.chain(reads.iter().flat_map(of_reads));
         let rotation = Some(Rotation::USUAL);
         let plan = Plan { repeats: self.repeats, rotation, ..Plan::new(1, cases.collect()) };
         plan.check().map_err(Failure::WrongUse)?;

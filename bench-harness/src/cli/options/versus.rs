@@ -124,6 +124,7 @@ impl Versus {
     /// Makes a plan that measures Quorate and other systems, such as etcd, with the same loads. Also returns
     /// why some of the other systems are left out.
     pub fn plan(&self) -> Result<(Plan, Vec<String>), Failure> {
+        self.load.check_read_from(true).map_err(Failure::WrongUse)?;
         if self.figures {
             return Ok((self.plan_of_figures().map_err(Failure::WrongUse)?, Vec::new()));
         }

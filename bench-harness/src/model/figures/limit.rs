@@ -5,8 +5,8 @@
 use quorate_protocol::Durability;
 
 use super::{
-    CATCH_UP, ENDLESS, FAILOVER, Figure, GOODPUT, LOST_WRITES, READS_PER_S, RECOVERY, STOPPED, SYNCS, Series,
-    Source, Unit, greatest,
+    CATCH_UP, ENDLESS, FAILOVER, Figure, GOODPUT, LOST_WRITES, READS_PER_S, RECOVERY, STALE_SHARE, STOPPED,
+    SYNCS, Series, Source, Unit, greatest,
 };
 use crate::model::plan::{Arrivals, Case, Fault, Load, Plan, System};
 use crate::model::report::{Calls, Follower, Percentile, Run};
@@ -88,6 +88,7 @@ impl Limit {
         match self.figure.source {
             Source::Percentile(Series::Lag, _) => has_followers,
             Source::Percentile(Series::Visible, _) => has_followers && case.probes_per_second > 0,
+            _ if self.figure == STALE_SHARE => case.counts_stale_reads(),
             _ if self.figure == SYNCS => case.durability == Durability::Fsync,
             _ if self.figure == LOST_WRITES => {
                 !matches!(case.system, System::Peer(_) | System::ReplicationModel(_))
@@ -116,6 +117,7 @@ impl Limit {
             Source::Percentile(Series::Visible, _) => "no probes reach a follower",
             Source::Percentile(..) => "nothing was written, or no follower was measured",
             _ if self.figure == READS_PER_S => FEW_READS,
+            _ if self.figure == STALE_SHARE => "it needs --reads, a cluster of Quorate, and no surge",
             _ if [STOPPED, FAILOVER].contains(&self.figure) => {
                 "no leader fails: choose --scenario leader-kill"
             }

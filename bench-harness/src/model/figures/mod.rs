@@ -35,6 +35,11 @@ pub const READ_P50: Figure = Figure::time(Series::Reads, P50);
 pub const READ_P99: Figure = Figure::time(Series::Reads, P99);
 pub const READ_P99_9: Figure = Figure::time(Series::Reads, P99_9);
 pub const READ_MAX: Figure = Figure::time(Series::Reads, Max);
+pub const STALE_SHARE: Figure = Figure::new("stale", "stale reads", Unit::Share, |run| {
+    let reads = run.reads.as_ref().filter(|reads| reads.acknowledged > 0)?;
+    Some(run.reads_stale? as f64 / reads.acknowledged as f64)
+});
+pub const VISIBLE_P50: Figure = Figure::time(Series::Visible, P50);
 pub const LAG_P50: Figure = Figure::time(Series::Lag, P50);
 pub const LAG_P99: Figure = Figure::time(Series::Lag, P99);
 pub const LAG_MAX: Figure = Figure::time(Series::Lag, Max);
@@ -95,7 +100,7 @@ pub const RESTART: Figure =
     Figure::new("restart_us", "restart", Unit::Microseconds, |run| Some(run.restart?.restart_us as f64));
 
 /// The figures that `compare` judges by default, in the order in which they are shown.
-pub const COMPARED: [Figure; 21] = [
+pub const COMPARED: [Figure; 22] = [
     WRITES_PER_S,
     WRITE_P50,
     WRITE_P90,
@@ -108,6 +113,7 @@ pub const COMPARED: [Figure; 21] = [
     READ_P99,
     READ_P99_9,
     READ_MAX,
+    STALE_SHARE,
     FAILED_SHARE,
     LAG_P50,
     LAG_P99,
@@ -160,7 +166,7 @@ pub enum Unit {
     Bytes,
     Ratio,
     FailedCalls,
-    /// A part of all due calls, from 0 to 1.
+    /// A part of all due calls, or of all reads, from 0 to 1.
     Share,
 }
 

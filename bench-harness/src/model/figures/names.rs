@@ -8,9 +8,10 @@ use super::{Figure, Series, Unit};
 use crate::model::units::{listed, text};
 
 /// The short names, apart from those of percentiles.
-const SHORT_NAMES: [(&str, Figure); 18] = [
+const SHORT_NAMES: [(&str, Figure); 19] = [
     ("writes/s", super::WRITES_PER_S),
     ("reads/s", super::READS_PER_S),
+    ("stale", super::STALE_SHARE),
     ("lag", super::LAG_P99),
     ("downtime", super::STOPPED),
     ("stopped", super::STOPPED),
@@ -49,10 +50,10 @@ impl Figure {
     }
 
     fn named(name: &str) -> Option<Self> {
-        if let Some(failures) = name.strip_suffix("_share") {
-            return Self::listed(failures).filter(Self::counts_failures).map(Self::as_share);
-        }
         Self::listed(name).or_else(|| {
+            if let Some(failures) = name.strip_suffix("_share") {
+                return Self::listed(failures).filter(Self::counts_failures).map(Self::as_share);
+            }
             let name = name.strip_suffix("_us").unwrap_or(name);
             let (stem, percentile) = name.split_once(['-', '_']).unwrap_or(("write", name));
             let percentile = percentile.replace('_', ".").parse().ok()?;

@@ -405,8 +405,8 @@ pub fn check_open_files(plan: &Plan, limit: Option<u64>) -> Result<(), String> {
     let reads = plan.cases.iter().any(|case| case.load.reads > 0.0);
     let sockets = |case: &Case| {
         let nodes = match case.load.read_from {
-            ReadFrom::Replicas => u64::from(case.replicas) + 1,
-            _ => 1 + u64::from(reads),
+            ReadFrom::Spread | ReadFrom::Nearest | ReadFrom::Replicas => u64::from(case.replicas) + 1,
+            ReadFrom::Leader | ReadFrom::Followers => 1 + u64::from(reads),
         };
         let ends = if case.capacity.is_some() { 3 } else { 1 };
         let surges =

@@ -57,6 +57,21 @@ impl Load {
         self.arrivals == Arrivals::Closed && self.in_flight > 1
     }
 
+    /// Whether most calls are reads.
+    pub fn is_mostly_reads(&self) -> bool {
+        self.reads > 0.5
+    }
+
+    /// Whether other nodes than the leader answer reads.
+    pub fn reads_at_followers(&self) -> bool {
+        self.reads > 0.0 && self.read_from != ReadFrom::Leader
+    }
+
+    /// Whether a read is allowed to miss an acknowledged write.
+    pub fn allows_stale_reads(&self) -> bool {
+        self.reads > 0.0 && !self.read_from.is_linearizable()
+    }
+
     /// Highest number of unanswered calls of all clients together.
     pub fn unanswered_max(&self) -> u64 {
         u64::from(self.clients) * u64::from(self.in_flight)
@@ -98,12 +113,7 @@ impl Load {
         };
         let mut parts = vec![arrivals];
         if self.reads > 0.0 {
-            let from = match self.read_from {
-                ReadFrom::Leader => "the leader",
-                ReadFrom::Followers => "followers",
-                ReadFrom::Replicas => "all replicas",
-            };
-            parts.push(format!("{} % reads from {from}", self.reads * 100.0));
+            parts.push(format!("{} % {}", self.reads * 100.0, self.read_from.in_words()));
         }
         let ValueBytes { min, max } = self.value_bytes;
         parts.push(match min == max {
@@ -151,12 +161,48 @@ pub enum Spacing {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum ReadFrom {
-    /// The leader, linearizably
+    /// The leader, linearizably: the client's default
     Leader,
-    /// The followers, which may lack the latest writes
-    Followers,
-    /// All replicas round-robin, with session reads
+    /// All replicas, linearizably: ReadFrom::Spread
+    Spread,
+    /// The nearest replicas, with session reads: Consistency::Session
+    Nearest,
+    /// All replicas, with session reads: both of these settings
     Replicas,
+    /// One follower for each client, with local reads, which may lack even its own writes
+    Followers,
+}
+
+impl ReadFrom {
+    /// Whether no read may miss an acknowledged write.
+    pub fn is_linearizable(self) -> bool {
+        matches!(self, Self::Leader | Self::Spread)
+    }
+
+    /// The value of `--read-from`.
+    pub(crate) fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
+    /// The consistency of the reads, as the client calls it.
+    pub(crate) fn consistency(self) -> &'static str {
+        match self {
+            Self::Leader | Self::Spread => "linearizable",
+            Self::Nearest | Self::Replicas => "session",
+            Self::Followers => "local",
+        }
+    }
+
+    /// The reads in a sentence. Those from the leader name no guarantee, as other stores have them, too.
+    pub(crate) fn in_words(self) -> &'static str {
+        match self {
+            Self::Leader => "reads from the leader",
+            Self::Spread => "linearizable reads from all replicas",
+            Self::Nearest => "session reads from the nearest replicas",
+            Self::Replicas => "session reads from all replicas",
+            Self::Followers => "local reads from followers",
+        }
+    }
 }
 
 /// How the key of each call is chosen.
@@ -309,7 +355,7 @@ pub(crate) mod tests {
         load.distribution = Distribution::Zipfian { exponent: 0.99 };
         assert_eq!(
             load.to_string(),
-            "2500 calls/s (Poisson) by 64 clients × 1 in flight, 50 % reads from followers, \
+            "2500 calls/s (Poisson) by 64 clients × 1 in flight, 50 % local reads from followers, \
              100 B–2 KiB values, 100000 keys (zipfian:0.99)"
         );
     }

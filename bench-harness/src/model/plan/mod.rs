@@ -342,6 +342,23 @@ impl Case {
         self.faults.iter().any(|fault| fault.action.is_slowness())
     }
 
+    /// Whether a fault raises the load.
+    pub fn has_surge(&self) -> bool {
+        self.faults.iter().any(|fault| matches!(fault.action, Action::Surge(_)))
+    }
+
+    /// Whether stale reads are counted. That needs the revisions of one Quorate store, and clients that know of all
+    /// writes, which those of a surge do not.
+    pub fn counts_stale_reads(&self) -> bool {
+        let has_revisions = !matches!(self.system, System::Peer(_) | System::ReplicationModel(_));
+        self.load.reads > 0.0 && has_revisions && !self.has_surge()
+    }
+
+    /// The same case with reads from other nodes.
+    pub fn reading_from(&self, read_from: ReadFrom) -> Self {
+        Self { load: Load { read_from, ..self.load.clone() }, ..self.clone() }
+    }
+
     /// How many disks the faults destroy.
     pub fn destroyed_disks(&self) -> usize {
         self.faults.iter().filter(|fault| matches!(fault.action, Action::DestroyDisk(_))).count()

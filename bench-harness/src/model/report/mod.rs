@@ -172,6 +172,9 @@ pub struct Run {
     /// Reads that found no value. None if they were not counted.
     #[serde(default)]
     pub reads_missed: Option<u64>,
+    /// Reads that missed a write which was acknowledged before they were sent. None if they were not counted.
+    #[serde(default)]
+    pub reads_stale: Option<u64>,
     /// The longest time in which writes waited or failed and none was acknowledged, in microseconds.
     #[serde(default)]
     pub stall_max_us: Option<u64>,

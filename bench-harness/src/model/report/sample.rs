@@ -135,6 +135,7 @@ fn new_run(quorum: u8) -> Run {
         style: None,
         ids: Vec::new(),
         reads_missed: None,
+        reads_stale: None,
         stall_max_us: None,
         stops: None,
         sampled_lag_max_us: None,

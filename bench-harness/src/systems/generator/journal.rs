@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 use quorate_client::load::{Failed, GAP_MIN, GAPS_MAX, Gap};
 
-use crate::model::plan::{Action, Case};
+use crate::model::plan::Case;
 
 /// A system counts as recovered only if calls have succeeded for this long after the last failed call.
 const RECOVERED_TIME_MIN: Duration = Duration::from_secs(1);
@@ -59,7 +59,7 @@ impl Journal {
             timeout: load.deadline,
             has_writes: load.reads < 1.0,
             open: 0,
-            has_surge: case.faults.iter().any(|fault| matches!(fault.action, Action::Surge(_))),
+            has_surge: case.has_surge(),
             stopped: None,
             stops: Vec::new(),
             answered: Vec::new(),

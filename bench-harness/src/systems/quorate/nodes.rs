@@ -83,6 +83,8 @@ impl Nodes {
         };
         let read_from = load.read_from;
         let builder = move || match read_from {
+            ReadFrom::Spread => members.credentials().read_from(Spread),
+            ReadFrom::Nearest => members.credentials().consistency(Consistency::Session),
             ReadFrom::Replicas => members.credentials().consistency(Consistency::Session).read_from(Spread),
             ReadFrom::Leader | ReadFrom::Followers => members.credentials(),
         };

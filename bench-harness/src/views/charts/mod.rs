@@ -12,6 +12,7 @@ mod models;
 mod over_time;
 mod panel;
 mod percentiles;
+mod reads;
 mod scale;
 mod stages;
 mod svg;
@@ -20,10 +21,10 @@ use std::collections::BTreeMap;
 
 use crate::analysis::answer;
 use crate::analysis::models::columns;
-use crate::analysis::question::Question;
+use crate::analysis::question::{Question, shows_reads};
 use crate::analysis::rows::{Row, rows};
 use crate::analysis::scale::lines;
-use crate::model::figures::{WRITE_P50, WRITE_P99, WRITES_PER_S};
+use crate::model::figures::{self, READ_P50, READ_P99, READS_PER_S, WRITE_P50, WRITE_P99, WRITES_PER_S};
 use crate::model::report::Report;
 use crate::model::units::{show_count, show_us};
 use axis::{Axis, Scale};
@@ -56,6 +57,7 @@ pub(super) fn opening(report: &Report) -> Vec<Figure> {
     let figures = match (Question::of(report), panels.as_slice()) {
         (Question::Models, _) => vec![Some(models::figure(&columns(report)))],
         (Question::Scale, _) => vec![Some(scale::figure(&lines(report)))],
+        _ if shows_reads(report) => reads::opening(&panels),
         _ if has_faults => panels.iter().flat_map(Panel::divided).flat_map(over_time).collect(),
         (_, [panel]) if panel.calls().len() <= STYLES => percentiles::latency_and_lag(panel).into(),
         // A dozen curves would hide each other, and those of one topology would be only a part of the answer.
@@ -69,18 +71,25 @@ pub(super) fn by_topic(report: &Report) -> [(&'static str, Vec<Figure>); 4] {
     let (rows, mut panels) = (rows(report), summary_panels(report));
     let in_summary: Vec<_> = panels.iter().flat_map(|panel| &panel.rows).map(|row| row.case_number).collect();
     let others: Vec<_> = rows.iter().filter(|row| !in_summary.contains(&row.case_number)).cloned().collect();
-    panels.extend(Panel::of_sections(&others));
+    panels.extend(Panel::of_sections(&others, main_calls(report)));
     let panels: Vec<_> = panels.iter().flat_map(Panel::divided).collect();
     let of_each = |charts: &[fn(&Panel<'_>) -> Option<Figure>]| -> Vec<_> {
         panels.iter().flat_map(|panel| charts.iter().filter_map(move |chart| chart(panel))).collect()
     };
     let mut by_percentile: Vec<_> = panels.iter().flat_map(percentiles::latency_and_lag).flatten().collect();
+    for other in panels.iter().filter_map(Panel::of_other_calls) {
+        let [latency, _] = percentiles::latency_and_lag(&other);
+        by_percentile.extend(latency);
+    }
     by_percentile.extend(of_each(&[percentiles::service_time, percentiles::visibility]));
     [
         ("Charts by percentile", by_percentile),
         ("Charts over time", of_each(&[over_time::throughput, over_time::latency, over_time::lag])),
         ("Where the lag comes from", of_each(&[stages::figure])),
-        ("Latency against throughput", latency_against_throughput(&rows).into_iter().collect()),
+        (
+            "Latency against throughput",
+            latency_against_throughput(&rows, shows_reads(report)).into_iter().collect(),
+        ),
     ]
 }
 
@@ -94,39 +103,48 @@ pub(super) fn headline_chart(report: &Report, caption: &str) -> String {
 }
 
 fn summary_panels(report: &Report) -> Vec<Panel<'_>> {
-    answer::groups(report).iter().map(Panel::of_group).collect()
+    let series = main_calls(report);
+    answer::groups(report).iter().map(|group| Panel::of_group(group, series)).collect()
 }
 
-fn latency_against_throughput(rows: &[Row<'_>]) -> Option<Figure> {
+fn main_calls(report: &Report) -> figures::Series {
+    if shows_reads(report) { figures::Series::Reads } else { figures::Series::Writes }
+}
+
+fn latency_against_throughput(rows: &[Row<'_>], shows_reads: bool) -> Option<Figure> {
     if rows.len() < 2 {
         return None;
     }
+    let (title, label, [rate, p50, p99]) = match shows_reads {
+        true => ("Read latency", "reads per second", [READS_PER_S, READ_P50, READ_P99]),
+        false => ("Write latency", "writes per second", [WRITES_PER_S, WRITE_P50, WRITE_P99]),
+    };
     let mut curves: BTreeMap<&str, Vec<&Row<'_>>> = BTreeMap::new();
     for row in rows {
         curves.entry(&row.curve).or_default().push(row);
     }
     let mut series = Vec::new();
     for (style, (name, mut rows)) in curves.into_iter().enumerate() {
-        rows.sort_by_key(|row| row.figure(&WRITES_PER_S).map(|rate| rate as u64));
+        rows.sort_by_key(|row| row.figure(&rate).map(|rate| rate as u64));
         let line = |latency| {
-            vec![rows.iter().filter_map(|row| row.figure(&WRITES_PER_S).zip(row.figure(latency))).collect()]
+            vec![rows.iter().filter_map(|row| row.figure(&rate).zip(row.figure(latency))).collect()]
         };
         let runs = rows.iter().flat_map(|row| &row.runs);
-        let dots =
-            runs.filter_map(|run| Some(vec![(run.writes.per_second, WRITE_P50.known(run)?)])).collect();
+        let dots = runs.filter_map(|run| Some(vec![(rate.known(run)?, p50.known(run)?)])).collect();
         let of = |name, kind, lines| Series { name, style, kind, lines };
-        series.push(of(name.to_owned(), Kind::Solid, line(&WRITE_P50)));
-        series.push(of(String::new(), Kind::Dashed, line(&WRITE_P99)));
+        series.push(of(name.to_owned(), Kind::Solid, line(&p50)));
+        series.push(of(String::new(), Kind::Dashed, line(&p99)));
         series.push(of(String::new(), Kind::Solid, dots));
     }
     let points = || series.iter().flat_map(Series::points);
-    let x = Axis::fitted("writes per second", Scale::Linear, short_count, points().map(|(x, _)| *x));
+    let x = Axis::fitted(label, Scale::Linear, short_count, points().map(|(x, _)| *x));
     let y = Axis::fitted("", Scale::Log, short_us, points().map(|(_, y)| *y));
-    let description = described(rows.iter().map(|row| {
-        format!("{}: {}/s at a median of {}", row.name, row.shown(&WRITES_PER_S), row.shown(&WRITE_P50))
-    }));
+    let description = described(
+        rows.iter()
+            .map(|row| format!("{}: {}/s at a median of {}", row.name, row.shown(&rate), row.shown(&p50))),
+    );
     let caption = "Dots are medians. Rings and dashes are p99.";
-    Chart::new(x, y, series).figure("Write latency".to_owned(), &description, caption)
+    Chart::new(x, y, series).figure(title.to_owned(), &description, caption)
 }
 
 fn described(parts: impl Iterator<Item = String>) -> String {

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use super::axis::{Axis, Scale};
 use super::chart::{Chart, Kind, Periods, Series};
-use super::panel::{Panel, has_writes};
+use super::panel::Panel;
 use super::{Figure, described, faults, short_count, short_us};
 use crate::analysis::rows::Row;
 use crate::model::report::{Run, Second};
@@ -43,33 +43,45 @@ struct Span {
 
 pub(super) fn throughput(panel: &Panel<'_>) -> Option<Figure> {
     let (rows, mut series) = (&panel.rows, Vec::new());
+    let shows_reads = panel.shows_reads();
     for (style, row) in shown(rows) {
         let run = row.typical();
         let is_old = lacks_answered(run);
-        let writes = |second: &Second| Some(if is_old { second.writes } else { second.answered } as f64);
+        let succeeded = |second: &Second| match (shows_reads, is_old) {
+            (true, _) => Some(second.reads as f64),
+            (false, true) => Some(second.writes as f64),
+            (false, false) => Some(second.answered as f64),
+        };
         // A slow cluster answers in batches, and the stops between them would hide its rate.
-        let stops = if row.case.has_slowness() { Vec::new() } else { stop_times(run) };
-        let answered = stepped_if_faults(rows, lines(run, writes)).into_iter();
+        // Reads may go on while writes stop.
+        let has_other_stops = shows_reads && row.case.load.reads < 1.0;
+        let stops = if row.case.has_slowness() || has_other_stops { Vec::new() } else { stop_times(run) };
+        let answered = stepped_if_faults(rows, lines(run, succeeded)).into_iter();
         let answered = answered.map(|line| stops.iter().fold(line, with_stop)).collect();
         let [solid, dashed] = panel.labels(row, ["succeeded", "offered"]);
         series.push(Series { name: solid, style, kind: Kind::Solid, lines: answered });
         if row.case.has_slowness() && !row.is_closed() {
             let calls = |second: &Second| second.writes + second.reads + second.refused + second.unknown;
-            let offered = |second: &Second| Some(calls(second) as f64 * (1.0 - row.case.load.reads));
+            let share = if shows_reads { row.case.load.reads } else { 1.0 - row.case.load.reads };
+            let offered = |second: &Second| Some(calls(second) as f64 * share);
             let lines = stepped_if_faults(rows, lines(run, offered));
             series.push(Series { name: dashed, style, kind: Kind::Dashed, lines });
         }
     }
     let has_dashes = series.iter().any(|series| matches!(series.kind, Kind::Dashed));
     let dashes = if has_dashes { " Dashed: offered." } else { "" };
-    let when = if rows.iter().all(|row| lacks_answered(row.typical())) { "due" } else { "answered" };
-    figure(panel, "Writes per second", Scale::Linear, series, &format!("By when they were {when}.{dashes}"))
+    let title = if shows_reads { "Reads per second" } else { "Writes per second" };
+    let when =
+        if shows_reads || rows.iter().all(|row| lacks_answered(row.typical())) { "due" } else { "answered" };
+    figure(panel, title, Scale::Linear, series, &format!("By when they were {when}.{dashes}"))
 }
 
 pub(super) fn latency(panel: &Panel<'_>) -> Option<Figure> {
     let series = shown(&panel.rows).flat_map(|(style, row)| {
         let of = |name, kind, time_us: fn(&Second) -> u64| {
-            let lines = lines(row.typical(), |second| (second.writes > 0).then(|| time_us(second) as f64));
+            let succeeded = |second: &Second| if panel.shows_reads() { second.reads } else { second.writes };
+            let lines =
+                lines(row.typical(), |second| (succeeded(second) > 0).then(|| time_us(second) as f64));
             Series { name, style, kind, lines: stepped_if_faults(&panel.rows, lines) }
         };
         let [median, p99] = panel.labels(row, ["median", "p99"]);
@@ -192,7 +204,7 @@ fn stops(panel: &Panel<'_>, row: &Row<'_>) -> Option<Periods> {
         1 => format!("for {longest}"),
         _ => format!("for up to {longest}"),
     };
-    let call = if has_writes(row) { "write" } else { "read" };
+    let call = if row.case.load.reads < 1.0 { "write" } else { "read" };
     Some(Periods { name: panel.label(row, &format!("no {call} {length}")), times_s })
 }
 
@@ -249,8 +261,10 @@ mod tests {
 
     /// The charts over time, with all runs in one panel.
     fn svgs(report: &Report) -> Vec<String> {
-        let rows = Panel::of_sections(&rows(report)).into_iter().flat_map(|panel| panel.rows).collect();
-        let panel = Panel { title: String::new(), rows };
+        let series = crate::model::figures::Series::Writes;
+        let rows =
+            Panel::of_sections(&rows(report), series).into_iter().flat_map(|panel| panel.rows).collect();
+        let panel = Panel { title: String::new(), rows, series };
         [throughput, latency, lag].iter().filter_map(|chart| Some(chart(&panel)?.svg)).collect()
     }
 

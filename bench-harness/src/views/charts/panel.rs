@@ -12,35 +12,46 @@ use crate::views::summary;
 pub(super) struct Panel<'a> {
     pub(super) title: String,
     pub(super) rows: Vec<Row<'a>>,
+    /// The calls that are drawn of a load that has both writes and reads.
+    pub(super) series: Series,
 }
 
 /// The calls of a case. A run with receipts has them once for each number of copies.
 pub(super) struct Calls<'a> {
     pub(super) name: String,
     pub(super) row: &'a Row<'a>,
+    series: Series,
     copies: Option<u8>,
 }
 
 impl<'a> Panel<'a> {
     /// A section of the summary table.
-    pub(super) fn of_group(group: &Group<'a>) -> Self {
+    pub(super) fn of_group(group: &Group<'a>, series: Series) -> Self {
         let named = |line: &Line<'a>| line.row.named(line.name.clone());
         // A group without a title is the only one, and the report's caption has its settings.
         let title = if group.title.is_empty() { String::new() } else { summary::title(group) };
-        Self { title, rows: group.lines.iter().map(named).collect() }
+        Self { title, rows: group.lines.iter().map(named).collect(), series }
     }
 
     /// A panel for each section of rows that differ only in their quorum.
-    pub(super) fn of_sections(rows: &[Row<'a>]) -> Vec<Self> {
+    pub(super) fn of_sections(rows: &[Row<'a>], series: Series) -> Vec<Self> {
         let named = |row: &Row<'a>| row.named(format!("n = {}", row.case.quorum));
         sections(rows)
-            .map(|rows| Self { title: rows[0].section.clone(), rows: rows.iter().map(named).collect() })
+            .map(|rows| Self {
+                title: rows[0].section.clone(),
+                rows: rows.iter().map(named).collect(),
+                series,
+            })
             .collect()
     }
 
     /// Divides the panel so that no two curves have the same colour.
     pub(super) fn divided(&self) -> impl Iterator<Item = Self> {
-        self.rows.chunks(STYLES).map(|rows| Self { title: self.title.clone(), rows: rows.to_vec() })
+        self.rows.chunks(STYLES).map(|rows| Self {
+            title: self.title.clone(),
+            rows: rows.to_vec(),
+            series: self.series,
+        })
     }
 
     /// The title of a chart of this panel.
@@ -58,13 +69,37 @@ impl<'a> Panel<'a> {
         if self.rows.len() == 1 { text.to_owned() } else { format!("{}: {text}", row.name) }
     }
 
+    /// The calls that are drawn of a row.
+    pub(super) fn series_of(&self, row: &Row<'_>) -> Series {
+        if row.case.load.reads >= 1.0 { Series::Reads } else { self.series }
+    }
+
+    /// Whether reads are drawn of all rows.
+    pub(super) fn shows_reads(&self) -> bool {
+        self.rows.iter().all(|row| self.series_of(row) == Series::Reads)
+    }
+
+    /// The panel of the other calls, if all its loads have both writes and reads.
+    pub(super) fn of_other_calls(&self) -> Option<Self> {
+        let has_both =
+            |row: &Row<'_>| row.case.load.reads > 0.0 && row.case.load.reads < 1.0 && !row.case.receipts;
+        let series = if self.series == Series::Reads { Series::Writes } else { Series::Reads };
+        self.rows.iter().all(has_both).then(|| Self {
+            title: self.title.clone(),
+            rows: self.rows.clone(),
+            series,
+        })
+    }
+
     pub(super) fn calls(&self) -> Vec<Calls<'_>> {
         let mut calls = Vec::new();
         for row in &self.rows {
-            let with_copies = |n| Calls { name: self.label(row, &format!("n = {n}")), row, copies: Some(n) };
+            let series = self.series_of(row);
+            let with_copies =
+                |n| Calls { name: self.label(row, &format!("n = {n}")), row, series, copies: Some(n) };
             match row.case.receipts {
                 true => calls.extend((1..=row.case.replicas).map(with_copies)),
-                false => calls.push(Calls { name: row.name.clone(), row, copies: None }),
+                false => calls.push(Calls { name: row.name.clone(), row, series, copies: None }),
             }
         }
         calls
@@ -72,12 +107,11 @@ impl<'a> Panel<'a> {
 }
 
 impl Calls<'_> {
-    /// The latency as the table has it: of writes, or of reads in a load without writes.
+    /// The latency as the table has it.
     pub(super) fn latency_us(&self, percentile: Percentile) -> Option<f64> {
         match self.copies {
             Some(copies) => receipts::known_us(self.row, copies, percentile).filter(|us| us.is_finite()),
-            None if has_writes(self.row) => self.row.figure(&Figure::time(Series::Writes, percentile)),
-            None => self.row.figure(&Figure::time(Series::Reads, percentile)),
+            None => self.row.figure(&Figure::time(self.series, percentile)),
         }
     }
 }
@@ -88,9 +122,10 @@ pub(super) fn lag_us(row: &Row<'_>, percentile: Percentile) -> Option<f64> {
 
 /// What [`Calls::latency_us`] is called in a chart of these panels.
 pub(super) fn latency_title(panels: &[Panel<'_>]) -> &'static str {
-    if panels.iter().flat_map(|panel| &panel.rows).all(has_writes) { "Write latency" } else { "Latency" }
-}
-
-pub(super) fn has_writes(row: &Row<'_>) -> bool {
-    row.case.load.reads < 1.0
+    let all = |series| panels.iter().flat_map(Panel::calls).all(|calls| calls.series == series);
+    match (all(Series::Writes), all(Series::Reads)) {
+        (true, _) => "Write latency",
+        (_, true) => "Read latency",
+        _ => "Latency",
+    }
 }

@@ -43,9 +43,21 @@ pub(super) fn latency_and_lag(panel: &Panel<'_>) -> [Option<Figure>; 2] {
 
 /// The latency without the wait for a free client. Only an open loop has such a wait.
 pub(super) fn service_time(panel: &Panel<'_>) -> Option<Figure> {
-    let of_row = |row: &Row<'_>| merged_curve(row, row.runs.iter().map(|run| &run.writes.service_us));
+    let of_row = |row: &Row<'_>| {
+        let calls = row
+            .runs
+            .iter()
+            .filter_map(|run| if panel.shows_reads() { run.reads.as_ref() } else { Some(&run.writes) });
+        merged_curve(row, calls.map(|calls| &calls.service_us))
+    };
     let curves: Vec<_> = panel.rows.iter().filter(|row| !row.is_closed()).map(of_row).collect();
-    figure(panel.titled("Service time"), &curves, &curves, "From when a write was sent rather than due.")
+    let call = if panel.shows_reads() { "read" } else { "write" };
+    figure(
+        panel.titled("Service time"),
+        &curves,
+        &curves,
+        &format!("From when a {call} was sent rather than due."),
+    )
 }
 
 /// The time until a follower returns a write. Probes are few, so those of all followers and repeats are pooled.

@@ -15,7 +15,7 @@ pub(super) fn figure(lines: &[Line<'_>]) -> Figure {
         let bar = |length, class| Bar { parts: vec![(length, class)] };
         if line.reads() {
             return Some(Group {
-                text: format!("{size}: reads {ratio:.2} ×"),
+                text: format!("{size}: {} {ratio:.2} ×", line.calls()),
                 bars: vec![bar(ratio, reads)],
             });
         }

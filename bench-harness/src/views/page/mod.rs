@@ -76,6 +76,7 @@ fn title_and_rest(report: &Report) -> (String, Vec<String>) {
         Question::Quorums | Question::Receipts => [conclusion.first_mut(), figures.first_mut()],
         // Each need has its own best model, and a title would favour one.
         Question::Models => [None, None],
+        Question::Reads if answer::groups(report).len() > 1 => [None, None],
         _ if has_several => [None, None],
         _ => [figures.first_mut().or(events.first_mut()).or(conclusion.first_mut()), None],
     };

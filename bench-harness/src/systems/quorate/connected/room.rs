@@ -6,7 +6,7 @@ use anyhow::{bail, ensure};
 use smol::LocalExecutor;
 
 use super::{ClusterInfo, PATIENCE};
-use crate::model::plan::{Case, ReadFrom};
+use crate::model::plan::Case;
 use crate::model::units::{counted, show_bytes};
 
 /// Connections besides those of the load: up to six with which the harness observes a node, and two for others.
@@ -31,7 +31,7 @@ pub(super) async fn check(found: &ClusterInfo, case: &Case) -> anyhow::Result<()
             show_bytes(free)
         );
     }
-    let reads_elsewhere = case.load.reads > 0.0 && case.load.read_from != ReadFrom::Leader;
+    let reads_elsewhere = case.load.reads_at_followers();
     for node in found.members.ids().filter(|node| *node == found.leader || reads_elsewhere) {
         let executor = LocalExecutor::new();
         executor.run(try_connections(found, node, case.load.clients + CONNECTIONS_SPARE, &executor)).await?;
