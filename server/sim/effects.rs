@@ -101,6 +101,8 @@ pub(crate) struct Recorder {
     /// What the wall clock shows. It stands still unless the test sets it.
     pub(crate) wall_clock: Timestamp,
     pub(crate) is_certificate_out_of_date: bool,
+    /// The protocol version on which the node has agreed with the others.
+    pub(crate) link_version: u16,
     /// Answers are counted only if a test sets this.
     pub(crate) calls: Option<Calls>,
 }
@@ -121,6 +123,7 @@ impl Recorder {
             snapshots_discarded: 0,
             is_certificate_out_of_date: false,
             wall_clock: 1_000_000_000_000,
+            link_version: quorate_protocol::REPLICA_VERSION,
             calls: None,
         }
     }
@@ -155,6 +158,10 @@ impl Effects for Recorder {
         let message =
             postscript.map_or_else(|| encoded(message), |postscript| encoded(&(message, postscript)));
         self.recorded.push(Effect::Send { to, message });
+    }
+
+    fn version_of_link(&self, _: NodeId) -> Option<u16> {
+        Some(self.link_version)
     }
 
     fn respond(&mut self, client: ClientId, response: &Response<'_>) {

@@ -569,7 +569,17 @@ impl Replica {
             if progress.flow == Flow::Streaming {
                 progress.transfer = None; // The follower no longer needs the checkpoint.
             }
-            append_sender.send_heartbeat(*to, progress, round, self.log.terms(), &mut self.outputs);
+            // Reads that wait at a follower need the commit index now, even if its disk is still busy (R46).
+            let awaits_commit =
+                progress.is_idle() || leader.questions.iter().any(|pending| pending.from == *to);
+            append_sender.send_heartbeat(
+                *to,
+                progress,
+                round,
+                awaits_commit,
+                self.log.terms(),
+                &mut self.outputs,
+            );
         }
     }
 
@@ -633,19 +643,19 @@ impl AppendSender {
     }
 
     /// Sends a follower an empty append if one is due. A follower gets a message in every new heartbeat
-    /// round, and must answer it. Between rounds, it is told a new commit index at once if it has
-    /// acknowledged all entries.
+    /// round, and must answer it. Between rounds, it is told a new commit index at once if it awaits that.
     fn send_heartbeat(
         &self,
         to: NodeId,
         progress: &mut Progress,
         round: u64,
+        awaits_commit: bool,
         terms: &Terms,
         outputs: &mut Vec<Output>,
     ) {
         let is_new_round = progress.round_sent < round;
         let has_new_commit =
-            progress.commit_sent < self.commit && progress.is_idle() && progress.flow == Flow::Streaming;
+            progress.commit_sent < self.commit && awaits_commit && progress.flow == Flow::Streaming;
         if is_new_round || has_new_commit {
             progress.round_sent = round;
             // Round 0 asks for no answer, as a new commit index needs none.

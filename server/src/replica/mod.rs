@@ -258,9 +258,7 @@ impl Replica {
                 // The follower's progress is kept, as its acknowledged copies still count.
                 self.connected_peers.remove(&node);
                 self.with_progress(node, |progress| progress.disconnect());
-                if self.leader == Some(node) {
-                    self.questions.give_up();
-                }
+                self.drop_read_questions_with(node);
             }
             Input::Message { from, message } => self.receive(now, from, message, 0),
             Input::Ballot { from, message, committed } => {

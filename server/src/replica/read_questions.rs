@@ -119,7 +119,7 @@ impl Replica {
         let question = questions.open.iter().find(|question| question.number >= number);
         if number <= questions.ready || question.is_some_and(|question| question.is_ready(self.applied())) {
             ReadState::Ready
-        } else if number <= questions.given_up || !matches!(self.role, Role::Follower(_)) {
+        } else if number <= questions.given_up || self.leader.is_none() || self.is_leader() {
             ReadState::Lost
         } else {
             ReadState::Waiting
@@ -169,6 +169,15 @@ impl Replica {
         let patience = PATIENCE_TIMEOUTS * self.settings.election_timeout;
         self.questions.close_ready(self.log.applied());
         if self.questions.open.front().is_some_and(|oldest| now.saturating_sub(oldest.asked_at) >= patience) {
+            self.questions.give_up();
+        }
+    }
+
+    /// Drops the questions to and from a node whose link is lost. Its next process may run an older release.
+    pub(super) fn drop_read_questions_with(&mut self, node: NodeId) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.questions.retain(|pending| pending.from != node);
+        } else if self.leader == Some(node) {
             self.questions.give_up();
         }
     }

@@ -12,6 +12,7 @@ impl Replica {
             && self.repair_target.is_none()
             && self.receiver.is_idle();
         match &self.role {
+            Role::Leader(leader) if leader.confirmations.is_round_wanted => None,
             Role::Leader(leader) if is_idle && self.counts_itself() && !self.is_handing_over() => {
                 let next_heartbeat_at = leader.round_began_at? + self.settings.heartbeat;
                 // If a follower would time out before then, a tick must notice that in time.

@@ -199,10 +199,7 @@ mod tests {
         assert_eq!(describe(9), format!("{answered}not yet; committed: not yet"));
         let read = Operation::Read { consistency: Consistency::Linearizable, query: Query::Key(b"a") };
         let line = slow.describe(&Call::new(&read, ms(0)), ms(20), None);
-        assert!(
-            line.ends_with("after 20 ms; it waited for other nodes to confirm that this one leads"),
-            "{line}"
-        );
+        assert!(line.ends_with("after 20 ms; it waited for other nodes to confirm the leader"), "{line}");
     }
 
     #[test]

@@ -9,6 +9,7 @@ use super::freshness::Freshness;
 use super::query;
 use crate::node::base::Context;
 use crate::node::effects::Effects;
+use crate::node::health::ShardWait;
 use crate::node::operation::Query;
 use crate::node::{expiry, storage};
 use crate::replica::{QuestionTicket, ReadError, ReadState, ReadTicket};
@@ -114,7 +115,8 @@ fn may_meet_due_key(
 ) -> bool {
     let Some(leader_time) = replica.leader_time() else { return true };
     // The answer has this node's time, by which no key in it may have expired either.
-    let time = leader_time.max(base.members.clocks.time(*now, effects));
+    let Ok(own_time) = base.members.clocks.time_for_entry(*now, replica, effects) else { return true };
+    let time = leader_time.max(own_time);
     let store = &base.storage.store;
     store.has_due(time) && query::due(store, query, time).next().is_some()
 }
@@ -137,6 +139,8 @@ impl Source<'_> {
             Condition::Removed(..) => ReadState::Lost,
             _ if self.context.base.members.is_left_behind(replica) => ReadState::Lost,
             Condition::Nothing => ReadState::Ready,
+            // The entries that have arrived since the read may show that this shard was replaced.
+            Condition::Asked(_) if ShardWait::of(self.context.base).is_some() => ReadState::Lost,
             Condition::Asked(ticket) => replica.follower_read_state(*ticket),
             Condition::Applied(token) => {
                 // If the entry that the client knows of is lost or in another shard, waiting is useless. The read

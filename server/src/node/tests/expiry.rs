@@ -16,11 +16,11 @@ fn skip(world: &mut World, ms: Timestamp) {
 }
 
 /// Moves a node's wall clock forward, without a tick. Among several nodes, it is believed for up to a second (R40).
-fn jump(world: &mut World, node: u8, by: Timestamp) {
+pub(super) fn jump(world: &mut World, node: u8, by: Timestamp) {
     world.machine(node).effects.wall_clock += by;
 }
 
-fn set_expiring(world: &mut World, node: u8, keys: &[impl AsRef<[u8]>]) {
+pub(super) fn set_expiring(world: &mut World, node: u8, keys: &[impl AsRef<[u8]>]) {
     let write = steps(keys.iter().map(|key| put(key.as_ref(), Expiry::After(500))));
     world.ask_extension(node, 1, write).result();
 }

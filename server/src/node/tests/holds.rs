@@ -13,7 +13,7 @@ use super::*;
 const MOVER: ClientId = 9;
 
 /// Makes the cluster shard 1 of two. It has all slots, or the lower half.
-fn join(has_all: bool) -> Step {
+pub(super) fn join(has_all: bool) -> Step {
     let location = |id| Location::new(ClusterId([id; 16]), vec!["host:1".into()]);
     let mut map = Map::new((1..=if has_all { 1 } else { 2 }).map(location).collect());
     map.locate(2, &location(2));
@@ -33,7 +33,7 @@ fn state(answer: &Answer) -> State {
     report.state.unwrap()
 }
 
-fn step(world: &mut World, step: Step) -> State {
+pub(super) fn step(world: &mut World, step: Step) -> State {
     state(&world.ask_extension(1, MOVER, request(step)))
 }
 

@@ -19,6 +19,7 @@ mod divergence;
 mod expiry;
 mod failover;
 mod files;
+mod follower_reads;
 mod freshness;
 mod half_formed;
 mod health;

@@ -154,6 +154,21 @@ fn reads_are_given_up_with_the_link_to_the_leader_and_not_with_another_link() {
 }
 
 #[test]
+fn a_leader_answers_no_question_from_before_a_lost_link() {
+    let mut cluster = Cluster::elected(5, 3, |_| {});
+    read(&mut cluster, 2);
+    cluster.deliver(2, 1);
+    cluster.disconnect(1, 2);
+    cluster.connect(1, 2);
+    for id in [3, 4] {
+        cluster.deliver(1, id);
+        cluster.deliver(id, 1);
+    }
+    let is_answer = |message: &Message| matches!(message, Message::Small(PeerMessage::ReadIndex(_)));
+    assert!(!cluster.link(1, 2).queue.iter().any(is_answer));
+}
+
+#[test]
 fn a_follower_or_learner_gives_its_reads_up_when_it_has_heard_no_leader_for_too_long() {
     for mut cluster in [Cluster::elected(3, 2, |_| {}), with_learner()] {
         cluster.tick(3);
