@@ -4,7 +4,7 @@
 //! up the calls of others. So the first page is small, and each further one has as many items as fit into
 //! [`PAGE_TIME_MAX`] at the rate of the page before it. That rate includes the round trip, so the estimate is cautious.
 //!
-//! For example, if 1,000 items have taken 100 ms, the next page has 5,000.
+//! For example, if 1,000 items have taken 200 ms, the next page has 2,500.
 
 use std::time::Duration;
 
@@ -13,6 +13,9 @@ const PAGE_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// A page should take at most this fraction of its own timeout, as its items may be larger than those before.
 const PAGES_PER_TIMEOUT: u32 = 4;
+
+/// A link may let a short burst pass at any speed, so a small page says little about a large one.
+const GROWTH_MAX: f64 = 4.0;
 
 /// The number of items to ask for.
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +40,11 @@ impl PageSize {
     /// Notes how many items a page has had, and how long it took. A page that has failed counts as empty.
     pub fn note_page(&mut self, items: usize, took: Duration, timeout: Duration) {
         let target = PAGE_TIME_MAX.min(timeout / PAGES_PER_TIMEOUT);
-        self.items_fitting = (items as f64 * target.div_duration_f64(took)) as usize;
+        self.items_fitting = (items as f64 * target.div_duration_f64(took).min(GROWTH_MAX)) as usize;
+    }
+
+    pub(super) fn has_grown(&self) -> bool {
+        self.items() > self.items_first
     }
 
     pub(super) fn set_max(&mut self, items_max: usize) {

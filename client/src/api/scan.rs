@@ -189,8 +189,13 @@ impl Entries {
             .get_or_insert_with(|| (Box::pin(self.parameters.clone().page(rest.clone())), runtime::now()));
         let page = ready!(running.as_mut().poll(cx));
         let items = page.as_ref().map_or(0, |page| page.entries.len());
+        let had_grown = self.parameters.page_size.has_grown();
         self.parameters.page_size.note_page(items, runtime::elapsed(*began), self.parameters.client.deadline);
         self.running = None;
+        // The items may be much larger than those before, so a small page can still succeed.
+        if had_grown && matches!(page, Err(Error::Deadline)) {
+            return self.poll_page(cx);
+        }
         if let Ok(page) = &page {
             let beyond = if self.parameters.reverse { KeyRange::below } else { KeyRange::above };
             self.rest = page.last.as_ref().map(|last| beyond(rest, last));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_lite::StreamExt;
 use quorate_client::runtime::{self, Timer};
-use quorate_client::{Client, Scan, internal};
+use quorate_client::{Client, Error, Scan, internal};
 use quorate_protocol::request::{Operation, Range, Write};
 use quorate_protocol::response::{Item, Outcome, Refusal, Versioned, WriteResult};
 
@@ -24,6 +24,8 @@ struct Node {
     time_per_deleted_key: Duration,
     /// The number of the request for a page that is refused.
     refused_page: Option<usize>,
+    /// The number of the request for a page that takes longer than the client's timeout.
+    late_page: Option<usize>,
     /// The sizes of the pages that were asked for.
     pages: RefCell<Vec<u32>>,
     batches: RefCell<Vec<u32>>,
@@ -59,6 +61,9 @@ impl Node {
                 let first = start.first_chunk().map_or(0, |last| u32::from_be_bytes(*last) + 1);
                 let end = self.keys.min(first + items_max);
                 Timer::after(ROUND_TRIP + self.time_per_read_key * (end - first)).await;
+                if self.late_page == Some(number) {
+                    Timer::after(Duration::from_secs(3)).await;
+                }
                 let keys = Vec::from_iter((first..end).map(u32::to_be_bytes));
                 let outcome = match self.refused_page == Some(number) {
                     true => Outcome::Refused(Refusal::BadRequest("not now".into())),
@@ -99,7 +104,7 @@ fn with_keys(keys: u32) -> Node {
 #[test]
 fn a_scan_begins_with_a_small_page_and_goes_on_with_full_ones() {
     let pages = pages_of(with_keys(30_000), |client| client.scan(..));
-    assert!(matches!(pages[..], [1000, 5000..=7000, 10_000, 10_000, 10_000]), "{pages:?}");
+    assert_eq!(pages, [1000, 4000, 10_000, 10_000, 10_000]);
 }
 
 #[test]
@@ -132,6 +137,16 @@ fn pages_do_not_grow_beyond_a_quarter_of_the_timeout() {
 fn a_page_that_has_failed_is_read_again_as_a_small_one() {
     let pages = pages_of(Node { refused_page: Some(2), ..with_keys(12_000) }, |client| client.scan(..));
     assert_eq!(pages[2..4], [10_000, 1000]);
+}
+
+#[test]
+fn only_a_grown_page_is_tried_again_after_its_timeout() {
+    for (late_page, expected) in [(0, Err(Error::Deadline)), (1, Ok(6000))] {
+        let sim = Simulation::start();
+        let (_node, client) = Node { late_page: Some(late_page), ..with_keys(6000) }.start(sim);
+        let keys = client.scan(..).deadline(Duration::from_secs(2)).try_collect::<_, _, Vec<_>>();
+        assert_eq!(sim.run(keys).map(|keys| keys.len()), expected);
+    }
 }
 
 #[test]
