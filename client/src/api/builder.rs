@@ -98,7 +98,7 @@ impl Builder {
     }
 
     /// Whether session reads, local reads, watches and [`status`](Client::status) may go to replicas that are
-    /// not listed in [`servers`](Self::servers). Default: yes. The client finds the leader in any case.
+    /// not listed in [`servers`](Self::servers), as may all reads with [`ReadFrom::Spread`]. Default: yes. The client finds the leader in any case.
     pub fn discover(mut self, discover: bool) -> Self {
         self.settings.is_discovery_enabled = discover;
         self

@@ -50,6 +50,7 @@ mod reasons;
 mod redis;
 mod regions;
 mod released;
+mod replica_reads;
 mod restored_shards;
 mod routing;
 mod servers;

@@ -9,7 +9,7 @@ use crate::fake::calls::{brief, client, in_time, patient};
 use crate::fake::simulated::{Simulation, TIMEOUT, is_read, success};
 use crate::fake::{Fake, always, nobody, not_leader, refusing, store, written};
 use futures_lite::future::{block_on, zip};
-use quorate_client::runtime::{Socket, Timer};
+use quorate_client::runtime::{self, Socket, Timer};
 use quorate_client::{Client, Consistency, Error, ErrorKind, ReadFrom, Refusal};
 use quorate_protocol::handshake::HelloRefusal;
 use quorate_protocol::parse;
@@ -222,14 +222,14 @@ fn reader<S: Into<String>>(servers: impl IntoIterator<Item = S>, read_from: Read
 }
 
 #[test]
-fn a_read_goes_where_it_has_waited_for_a_connection() {
-    let hung = TcpListener::bind("127.0.0.1:0").unwrap();
-    hung.set_nonblocking(true).unwrap();
+fn a_first_read_goes_to_the_server_that_answers_first() {
+    let sim = Simulation::start();
+    let hung = sim.silent();
     for read_from in [ReadFrom::Nearest, ReadFrom::Spread] {
-        let client = reader([store(), hung.local_addr().unwrap().to_string()], read_from);
-        block_on(client.get("a")).unwrap();
-        let met = hung.accept().map(drop).map_err(|error| error.kind());
-        assert_eq!(met, Err(io::ErrorKind::WouldBlock), "the read was not to go there");
+        let client = reader([hung.address(), sim.serve(success).address()], read_from);
+        let began = runtime::now();
+        sim.run(client.get("a")).unwrap();
+        assert_eq!(runtime::elapsed(began), Duration::ZERO);
     }
 }
 
@@ -241,7 +241,7 @@ fn a_server_that_hung_gets_no_read_before_it_has_shown_that_it_is_back() {
         if connection.welcome().await.number > 0 {
             return connection.serve(success).await;
         }
-        assert!(is_read(&parse::<Request<'_>>(&connection.frame().await.unwrap()).unwrap().operation));
+        assert!(is_read(&parse::<Request<'_>>(&connection.request().await.unwrap()).unwrap().operation));
         while let Some(body) = connection.frame().await {
             if let Ok(Request { operation, .. }) = parse(&body) {
                 assert_eq!(operation, Operation::Ping, "a read is no probe");
@@ -250,7 +250,7 @@ fn a_server_that_hung_gets_no_read_before_it_has_shown_that_it_is_back() {
     });
     let client = reader([hung.address(), sim.serve(success).address()], ReadFrom::Spread);
     sim.run(async {
-        while hung.count(is_read) == 0 {
+        while hung.count(is_read) < 2 {
             client.get("a").await.unwrap();
             Timer::after(Duration::from_millis(10)).await; // The application does something else.
         }

@@ -1,5 +1,6 @@
 //! Tests of what session reads see, and of which replicas answer them.
 
+use std::cell::Cell;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -44,19 +45,17 @@ fn a_replica_that_has_no_state_yet_gets_no_more_reads_while_another_can_answer()
 
 #[test]
 fn a_follower_that_leaves_the_refusal_of_a_read_to_the_leader_still_gets_reads() {
-    let follower = Fake::start();
-    let (leader, _refused) = always(Refusal::BadRequest("the user may not read this key".into()));
-    let client = reader([follower.address.clone(), leader]).read_from(ReadFrom::Spread).connect().unwrap();
-    let script = follower.script(move |mut peer| {
-        let id = peer.id();
-        let unsure = Refusal::NotReady("as far as it knows, the user may not read this key".into());
-        peer.answer(id, Outcome::Refused(unsure));
-        peer.answer_next(value(1, b"v"));
+    let sim = Simulation::start();
+    let is_first = Cell::new(true);
+    let unsure = Refusal::NotReady("as far as it knows, the user may not read this key".into());
+    let follower = sim.serve(move |_| {
+        Some(if is_first.take() { Outcome::Refused(unsure.clone()) } else { value(1, b"v") })
     });
-    // The reads go to both servers in turn.
-    let are_answered = [(); 3].map(|()| block_on(client.get("a")).is_ok());
-    assert_eq!(are_answered, [false, false, true], "the third read goes to the follower");
-    script.join().unwrap();
+    let leader = sim.always(Refusal::BadRequest("the user may not read this key".into()));
+    let builder = reader([follower.address(), leader.address()]).probe_pause(Duration::from_secs(3600));
+    let client = builder.read_from(ReadFrom::Spread).connect().unwrap();
+    let answered = (0..10).filter(|_| sim.run(client.get("a")).is_ok()).count();
+    assert!(answered >= 4, "only {answered} reads have reached the follower after its refusal");
 }
 
 /// Answers the next request, which must be a read. Returns whether it comes from the application, which reads

@@ -33,8 +33,8 @@ impl Call<'_> {
         // The route comes first, because it depends on what `attempts` knew before this failure.
         let changes_server = self.update_route(link, &failure);
         self.trace.note_failure(&failure);
+        self.update_target(link, &failure);
         let decision = self.attempts.note_failure(failure);
-        self.update_target(link);
 
         match decision {
             RetryDecision::Fail(error) => {
@@ -153,9 +153,12 @@ impl Call<'_> {
 
     /// Directs the next try to the leader, instead of a replica that may be slow or hang. If the leader has failed,
     /// too, a read may go to any replica again.
-    fn update_target(&mut self, failed_link: &Arc<Link>) {
-        // Without discovery, a read stays with the servers that the caller has named, unless it may need the leader.
-        if self.shared.settings.is_discovery_enabled || self.policy.is_linearizable_at_any() {
+    fn update_target(&mut self, failed_link: &Arc<Link>, failure: &TryFailure) {
+        if self.asks_member() && matches!(failure, TryFailure::Refused(Refusal::NotLeader { .. })) {
+            // Perhaps no other node can ever answer this read.
+            self.target = Target::Leader;
+        } else if self.shared.settings.is_discovery_enabled || self.policy.is_linearizable_at_any() {
+            // Without discovery, a read stays with the servers that the caller has named, unless it may need the leader.
             self.has_leader_failed |= Arc::ptr_eq(failed_link, &self.shared.leader_link());
             self.target = if self.has_leader_failed { self.policy.target() } else { Target::Leader };
         }

@@ -113,6 +113,9 @@ impl<'a> FirstTry<'a> {
         deadline: Deadline,
         answer: Answer,
     ) -> Box<Call<'a>> {
+        if let (Some(request), Answer::Refused(_)) = (self.timed_request, &answer) {
+            self.pending.link.note_timed_answer(request);
+        }
         let first_try = Some(Box::new((self.pending, answer)));
         Box::new(Call {
             first_try,

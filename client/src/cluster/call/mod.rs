@@ -228,14 +228,15 @@ impl<'a> Call<'a> {
                     self.deadline = self.deadline.for_next_step();
                 }
             }
+            // The answer may be that of a server which was asked earlier, and was silent.
+            if let (Some((server_index, request)), Ok(Answer::Reply(_) | Answer::Refused(_))) =
+                (timed_request, &answer)
+                && server_index == link.server_index
+            {
+                link.note_timed_answer(request);
+            }
             match answer.or_else(|error| self.handle_send_error(error))? {
                 Answer::Reply(reply) => {
-                    // The answer may be that of a server which was asked earlier, and was silent.
-                    if let Some((server_index, request)) = timed_request
-                        && server_index == link.server_index
-                    {
-                        link.note_timed_answer(request);
-                    }
                     match (self.target, &reply) {
                         (Target::Any, _) => self.shared.note_answered_read(&link),
                         // A follower does not redirect this request, so only its status shows who leads.

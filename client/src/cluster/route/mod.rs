@@ -319,7 +319,7 @@ impl Route {
         let was_skipped = self.servers[index].is_unreachable || self.is_hidden(index);
         let server = &mut self.servers[index];
         server.was_reached = true;
-        server.forget_pings();
+        server.outdate_pings();
         let is_same_node = server.last_node.replace(welcome.node).is_none_or(|node| node == welcome.node);
         server.cluster = welcome.cluster_id;
         server.is_unformed = welcome.cluster_id.is_none();

@@ -1,6 +1,7 @@
 //! Chooses the replica for a read that any replica may answer, in four steps:
 //!
-//! 1. **Current.** Stale replicas drop out, unless all are stale.
+//! 1. **Current.** Stale replicas drop out, unless all are stale. So do those without a recent ping, unless the read
+//!    should [wait](worth_waiting_for) for that.
 //! 2. **Near.** With [`ReadFrom::Nearest`], replicas drop out whose shortest ping is [much longer](limit) than the best
 //!    of the latest pings. A queue lengthens only the latest ones, so a busy replica never looks far.
 //! 3. **Fast.** Replicas drop out at which the read would wait much longer than at the best. This finds those that are
@@ -42,7 +43,7 @@ pub(super) struct Pinged {
     latest_ns: u64,
     /// Whether the server lacks changes, or has not answered.
     is_stale: bool,
-    valid_until: Instant,
+    valid_until: Option<Instant>,
 }
 
 /// The server for a read.
@@ -55,7 +56,7 @@ pub(crate) struct ReadChoice {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Confidence {
     Sure,
-    /// No ping has found a current server yet. The server may be far or stale, so the read should wait for a moment.
+    /// The server has no valid ping, and may be far or stale. So the read should wait for a moment.
     Guessed,
     /// The client avoids all servers. If this one answers, it is available again.
     LastResort,
@@ -81,32 +82,31 @@ pub(super) struct Candidate {
 }
 
 impl Server {
-    fn candidate(&self, index: usize, policy: ReadFrom, now: Instant, load: Load) -> Candidate {
-        let standing = match self.pinged {
-            Some(Pinged { valid_until, is_stale, .. }) if now < valid_until => {
-                if is_stale {
-                    Standing::Stale
-                } else {
-                    Standing::Current
-                }
-            }
-            _ if policy == ReadFrom::Spread => Standing::Current,
-            _ => Standing::Unknown,
+    fn candidate(&self, index: usize, now: Instant, load: Load) -> Candidate {
+        let standing = match self.valid_ping(now) {
+            Some(Pinged { is_stale: false, .. }) => Standing::Current,
+            Some(Pinged { is_stale: true, .. }) => Standing::Stale,
+            None => Standing::Unknown,
         };
-        let shortest_ping_ns = self.pinged.map_or(0, |pinged| pinged.shortest_ns);
+        let shortest_ping_ns = self.pinged.map_or(u64::MAX, |pinged| pinged.shortest_ns);
         Candidate {
             index,
             standing,
             shortest_ping_ns,
-            latest_ping_ns: self.pinged.map_or(0, |pinged| pinged.latest_ns),
+            latest_ping_ns: self.pinged.map_or(u64::MAX, |pinged| pinged.latest_ns),
             open_calls: load.open_calls,
             wait_ns: shortest_ping_ns.max(load.pace_ns.saturating_mul(u64::from(load.open_calls) + 1)),
         }
     }
 
-    /// Forgets the pings, because a new connection may take another path, or lead to another node.
-    pub(super) fn forget_pings(&mut self) {
-        if self.pinged.take().is_some() {
+    fn valid_ping(&self, now: Instant) -> Option<Pinged> {
+        self.pinged.filter(|pinged| pinged.valid_until.is_some_and(|until| now < until))
+    }
+
+    /// Asks for a new ping, because a new connection may take another path, or lead to another node.
+    pub(super) fn outdate_pings(&mut self) {
+        if let Some(pinged) = &mut self.pinged {
+            pinged.valid_until = None;
             self.next_ping_at = None;
         }
     }
@@ -121,7 +121,7 @@ impl Route {
         load: impl Fn(usize) -> Load,
     ) -> ReadChoice {
         let mut candidates = std::mem::take(&mut self.candidates);
-        let candidate = |index: usize| self.servers[index].candidate(index, policy, now, load(index));
+        let candidate = |index: usize| self.servers[index].candidate(index, now, load(index));
         candidates.extend(self.available_readers().map(candidate));
         let choice = self.choose(policy, &mut candidates);
         candidates.clear();
@@ -141,10 +141,10 @@ impl Route {
             [only] => return sure(only.index),
             _ => candidates.iter().map(|candidate| candidate.standing).fold(Standing::Stale, Ord::min),
         };
-        candidates.retain(|candidate| candidate.standing == best_standing);
-        if best_standing == Standing::Unknown {
-            return ReadChoice { index: candidates[0].index, confidence: Confidence::Guessed };
+        if let Some(index) = worth_waiting_for(candidates) {
+            return ReadChoice { index, confidence: Confidence::Guessed };
         }
+        candidates.retain(|candidate| candidate.standing == best_standing);
         if policy == ReadFrom::Nearest {
             let ping_max = limit(candidates.iter().map(|candidate| candidate.latest_ping_ns));
             candidates.retain(|candidate| candidate.shortest_ping_ns <= ping_max);
@@ -181,8 +181,10 @@ impl Route {
     pub(crate) fn note_ping(&mut self, index: usize, took: Duration, is_stale: bool, now: Instant) {
         let server = &mut self.servers[index];
         let latest_ns = took.as_nanos() as u64;
-        let shortest_ns = server.pinged.map_or(latest_ns, |pinged| pinged.shortest_ns.min(latest_ns));
-        server.pinged = Some(Pinged { shortest_ns, latest_ns, is_stale, valid_until: now + PING_AGE_MAX });
+        let shortest_ns =
+            server.valid_ping(now).map_or(latest_ns, |pinged| pinged.shortest_ns.min(latest_ns));
+        server.pinged =
+            Some(Pinged { shortest_ns, latest_ns, is_stale, valid_until: Some(now + PING_AGE_MAX) });
         server.next_ping_at = Some(now + PING_PAUSE);
     }
 
@@ -193,9 +195,17 @@ impl Route {
     }
 }
 
+/// The server without a valid ping that was nearest, if no current one is about as near.
+fn worth_waiting_for(candidates: &[Candidate]) -> Option<usize> {
+    let with = |standing| candidates.iter().filter(move |candidate| candidate.standing == standing);
+    let unknown = with(Standing::Unknown).min_by_key(|candidate| candidate.shortest_ping_ns)?;
+    let ping_max = limit([unknown.shortest_ping_ns]);
+    with(Standing::Current).all(|current| current.shortest_ping_ns > ping_max).then_some(unknown.index)
+}
+
 /// The longest time that is about as good as the shortest of these.
-fn limit(times_ns: impl Iterator<Item = u64>) -> u64 {
-    times_ns.fold(u64::MAX, u64::min).saturating_mul(2).saturating_add(SLACK_NS)
+fn limit(times_ns: impl IntoIterator<Item = u64>) -> u64 {
+    times_ns.into_iter().fold(u64::MAX, u64::min).saturating_mul(2).saturating_add(SLACK_NS)
 }
 
 #[cfg(test)]

@@ -80,7 +80,7 @@ impl Peer {
 
     /// Lets another thread answer the client's liveness pings, as a real server does even when it is busy.
     /// Such pings have no deadline, because no call waits for their answers. It also refuses the regular
-    /// question for the map of shards.
+    /// questions for the map of shards and for its staleness.
     fn attended(mut self) -> Self {
         let (sender, relayed) = channel();
         let stream = self.stream.try_clone().unwrap();
@@ -88,7 +88,7 @@ impl Peer {
             while let Some(body) = self.frame() {
                 if let Ok(Request { id, deadline_ms: 0, operation: Operation::Ping }) = parse(&body) {
                     self.answer(id, Outcome::Pong);
-                } else if asks_for_map(&body) {
+                } else if asks_for_map(&body) || asks_for_staleness(&body) {
                     self.answer(extension_id(&body), unsupported());
                 } else {
                     _ = sender.send(body.clone()); // This fails if the test is over.
@@ -109,7 +109,12 @@ impl Peer {
                 if self.is_scripted && asks_for_map(frame.body) {
                     continue;
                 }
-                return Some(frame.body.to_vec());
+                let body = frame.body.to_vec();
+                if self.is_scripted && asks_for_staleness(&body) {
+                    self.answer(extension_id(&body), unsupported());
+                    continue;
+                }
+                return Some(body);
             }
             self.input.drain(..mem::take(&mut self.used));
             let mut buffer = [0; 64 << 10];
@@ -494,6 +499,11 @@ pub(crate) fn extension_id(body: &[u8]) -> u64 {
 fn asks_for_map(body: &[u8]) -> bool {
     let operation = parse::<extension::Request<'_>>(body).map(|request| request.operation);
     matches!(operation, Ok(extension::Operation::Shard(shard::Request::Report)))
+}
+
+pub(crate) fn asks_for_staleness(body: &[u8]) -> bool {
+    let operation = parse::<extension::Request<'_>>(body).map(|request| request.operation);
+    matches!(operation, Ok(extension::Operation::Staleness))
 }
 
 pub(crate) fn unsupported() -> Outcome<'static> {

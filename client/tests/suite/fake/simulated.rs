@@ -16,7 +16,10 @@ use quorate_protocol::{frame, parse};
 use simulation::Endpoint;
 pub(crate) use simulation::Simulation;
 
-use super::{asks_for_map, extension_id, node, node_address, node_at, unsupported, value, welcome, written};
+use super::{
+    asks_for_map, asks_for_staleness, extension_id, node, node_address, node_at, unsupported, value, welcome,
+    written,
+};
 
 /// The timeout of a call that a test lets time out.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(1);
@@ -169,7 +172,7 @@ impl Connection {
         self.endpoint.send(&Response { id, outcome });
     }
 
-    /// Returns the next request; none if the client is gone. Answers pings, cancellations and requests for the map.
+    /// Returns the next request; none if the client is gone. Answers pings, cancellations and routine questions.
     pub(crate) async fn request(&self) -> Option<Vec<u8>> {
         loop {
             let body = self.frame().await?;
@@ -178,7 +181,9 @@ impl Connection {
                 Ok(Request { id, operation: Operation::Ping | Operation::Cancel { .. }, .. }) => {
                     self.answer(id, Outcome::Pong)
                 }
-                _ if asks_for_map(&body) => self.answer(extension_id(&body), unsupported()),
+                _ if asks_for_map(&body) || asks_for_staleness(&body) => {
+                    self.answer(extension_id(&body), unsupported())
+                }
                 _ => return Some(body),
             }
         }

@@ -106,7 +106,7 @@ fn a_stale_replica_gets_reads_only_if_no_current_one_is_reachable() {
 #[test]
 fn a_choice_is_a_guess_until_a_recent_ping_has_found_a_current_replica_or_all_have_ended() {
     let mut replicas = Replicas::unknown(3);
-    assert_eq!(replicas.choose(Spread).confidence, Confidence::Sure);
+    assert_eq!(replicas.choose(Spread).confidence, Confidence::Guessed);
     assert_eq!(replicas.choose(Nearest).confidence, Confidence::Guessed);
     replicas.ping(1, 100, true);
     assert_eq!(replicas.choose(Nearest).confidence, Confidence::Guessed);
@@ -116,6 +116,17 @@ fn a_choice_is_a_guess_until_a_recent_ping_has_found_a_current_replica_or_all_ha
     assert_eq!(replicas.choose(Nearest).confidence, Confidence::Guessed);
     (0..3).for_each(|index| replicas.ping(index, 100, true));
     assert_eq!(replicas.choose(Nearest).confidence, Confidence::Sure);
+}
+
+#[test]
+fn a_read_waits_for_the_ping_of_a_replica_only_if_that_was_much_nearer() {
+    for (ping_us, expected) in [(100, (0, Confidence::Guessed)), (70_000, (1, Confidence::Sure))] {
+        let mut replicas = Replicas::at(&[ping_us, 80_000]);
+        replicas.now += PING_AGE_MAX;
+        replicas.ping(1, 80_000, false);
+        let choice = replicas.choose(Nearest);
+        assert_eq!((choice.index, choice.confidence), expected);
+    }
 }
 
 #[test]
