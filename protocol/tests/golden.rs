@@ -31,8 +31,8 @@ use quorate_protocol::handshake::{
 };
 use quorate_protocol::health::{Health, Problem, ProblemKind};
 use quorate_protocol::peer::{
-    Ack, Append, CheckpointAck, CheckpointChunk, CheckpointState, Inquire, PeerMessage, Position, Reject,
-    RejectReason, RequestVote, TimeoutNow, Vote,
+    Ack, Append, CheckpointAck, CheckpointChunk, CheckpointState, Inquire, PeerMessage, Position, ReadIndex,
+    ReadQuestion, Reject, RejectReason, RequestVote, TimeoutNow, Vote,
 };
 use quorate_protocol::request::{
     Acks, Consistency, Expected, Mutation, Operation, Range, RangeEnd, Request, SessionSequence, Token,
@@ -135,6 +135,7 @@ every!(consistencies: Consistency {
     Linearizable = Consistency::Linearizable,
     Session = Consistency::Session(TOKEN),
     Local = Consistency::Local,
+    LinearizableAtMember = Consistency::LinearizableAtMember,
 });
 
 every!(range_ends: RangeEnd<'static> {
@@ -338,7 +339,11 @@ every!(peer_messages: PeerMessage<'static> {
         round: 12,
         state: CheckpointState::Received(1005),
     }),
+    ReadQuestion = PeerMessage::ReadQuestion(QUESTION),
+    ReadIndex = PeerMessage::ReadIndex(ReadIndex { question: QUESTION, index: 300, time: Some(1005) }),
 });
+
+const QUESTION: ReadQuestion = ReadQuestion { term: 7, process: 70_000, number: 12 };
 
 every!(checkpoint_states: CheckpointState {
     Received = CheckpointState::Received(1005),
@@ -675,6 +680,10 @@ fn goldens() -> Vec<Golden> {
     goldens.push(golden("extension::Request::Release".into(), release));
     let release = extension::Response::new(300, extension::Outcome::Release("0.1.6"));
     goldens.push(golden("extension::Response::Release".into(), release));
+    let staleness = extension::Request::new(extension::Operation::Staleness);
+    goldens.push(golden("extension::Request::Staleness".into(), staleness));
+    let staleness = extension::Response::new(300, extension::Outcome::Staleness { is_stale: true });
+    goldens.push(golden("extension::Response::Staleness".into(), staleness));
     goldens.extend(extensions::goldens());
     goldens.extend(shards::goldens());
     goldens.extend(regions::goldens());

@@ -3,6 +3,8 @@
 //! Most clients have short deadlines and leave a server that does not answer. Some are patient readers: from
 //! time to time they ask a node that does not answer, and wait. If a leader was stopped, it finds their
 //! requests after another leader has followed it. It must not answer them from its memory.
+//!
+//! With [`Load::spreads`], followers and learners answer reads, too.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -11,7 +13,9 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use quorate_client::{Client, Error, ErrorKind, Expected, Receipt, Refusal, WriteResult, Written};
+use quorate_client::{
+    Builder, Client, Error, ErrorKind, Expected, ReadFrom, Receipt, Refusal, WriteResult, Written,
+};
 use quorate_protocol::{Index, shard};
 use smol::{LocalExecutor, Timer};
 
@@ -57,6 +61,9 @@ pub(crate) struct Load {
     pub(crate) deadline: Duration,
     /// Whether there are patient readers in addition.
     pub(crate) patient: bool,
+    /// Whether every second connection spreads its reads. If there are patient readers, each server also gets some that
+    /// read there, whether or not it leads.
+    pub(crate) spreads: bool,
     pub(crate) seed: u64,
 }
 
@@ -126,15 +133,12 @@ impl Clients {
     }
 }
 
-/// A client of these servers that begins with the server at position `first`.
-fn connect(servers: &[String], first: usize, deadline: Duration, executor: &LocalExecutor<'_>) -> Client {
+/// The settings of a client of these servers that begins with the server at position `first`.
+fn builder(servers: &[String], first: usize, deadline: Duration) -> Builder {
     let mut servers = servers.to_vec();
     let count = servers.len();
     servers.rotate_left(first % count);
-    let builder = Client::builder().servers(servers).deadline(deadline).connect_timeout(CONNECT);
-    let (client, driver) = builder.build().unwrap();
-    executor.spawn(driver).detach();
-    client
+    Client::builder().servers(servers).deadline(deadline).connect_timeout(CONNECT)
 }
 
 fn run(servers: &[String], load: &Load, recorder: &Recorder, shared: &Shared) {
@@ -156,13 +160,25 @@ fn run(servers: &[String], load: &Load, recorder: &Recorder, shared: &Shared) {
         };
         callers.push(executor.spawn(caller.call_until_stopped(recorder, shared)));
     };
+    let connect = |builder: Builder| {
+        let (client, driver) = builder.build().unwrap();
+        executor.spawn(driver).detach();
+        client
+    };
     for connection in 0..load.connections {
-        let client = connect(servers, connection, load.deadline, &executor);
+        let read_from =
+            if load.spreads && connection % 2 == 1 { ReadFrom::Spread } else { ReadFrom::Nearest };
+        let client = connect(builder(servers, connection, load.deadline).read_from(read_from));
         (0..load.callers).for_each(|_| start(&client, false));
     }
     for server in (0..servers.len()).filter(|_| load.patient) {
-        let client = connect(servers, server, PATIENT_CALL, &executor);
+        let client = connect(builder(servers, server, PATIENT_CALL));
         (0..PATIENT_READERS).for_each(|_| start(&client, true));
+        if load.spreads {
+            let at_member = builder(&servers[server..=server], 0, PATIENT_CALL).discover(false);
+            let client = connect(at_member.read_from(ReadFrom::Spread));
+            (0..PATIENT_READERS).for_each(|_| start(&client, true));
+        }
     }
     smol::block_on(executor.run(async {
         for caller in callers {

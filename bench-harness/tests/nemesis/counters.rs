@@ -128,6 +128,7 @@ fn what_is_counted_is_counted_once_and_seen_whoever_leads_and_whoever_is_asked()
         pause: Duration::from_millis(1),
         deadline: CALL,
         patient: false,
+        spreads: false,
         seed: seed(),
     };
     let mut scene = Scene::start(Setup { quorums: Quorums::new(3, 2).unwrap(), load, checkpoint_mib: 1 });

@@ -37,6 +37,7 @@ fn clients_outlive_failovers_and_lose_nothing() {
         pause: Duration::ZERO,
         deadline: WAIT_MAX,
         patient: false,
+        spreads: false,
         seed: seed(),
     };
     let mut scene = Scene::start(Setup { quorums: Quorums::new(3, 2).unwrap(), load, checkpoint_mib: 1 });

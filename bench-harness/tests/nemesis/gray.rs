@@ -34,6 +34,7 @@ fn start() -> Scene {
         pause,
         deadline: CALL,
         patient: true,
+        spreads: false,
         seed: 2026,
     };
     Scene::start(Setup { quorums: Quorums::new(3, 2).unwrap(), load, checkpoint_mib: 1 })

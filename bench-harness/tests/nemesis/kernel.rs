@@ -94,6 +94,7 @@ fn torment(hosts: &mut Hosts, quorums: Quorums, seed: u64, time: Duration) -> Ve
         pause: Duration::from_millis(5),
         deadline: CALL,
         patient: true,
+        spreads: false,
         seed,
     };
     let clients = Clients::start(members.addresses_from(1), load, Arc::clone(&recorder));

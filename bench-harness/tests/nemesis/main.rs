@@ -2,6 +2,7 @@
 //! in one or both directions, and hanging disks. Among these faults, the members and the quorum change.
 //!
 //! - The history of all calls must be linearizable, whatever happened. `checker.rs` and `porcupine.rs` both judge it.
+//!   Half of the clients also read at followers and learners.
 //! - Writes must succeed during faults that leave a quorum, and after all faults.
 //! - `/livez` must succeed on each running node, whatever its links and its disk do (`liveness.rs`).
 //! - At the end, all nodes must hold the same data.
@@ -84,6 +85,7 @@ fn torment((replicas, quorum): (u8, u8), seed: u64, time: Duration, calls: u64) 
         pause: Duration::ZERO,
         deadline: CALL,
         patient: true,
+        spreads: true,
         seed,
     };
     let checkpoint_mib = setting("QUORATE_NEMESIS_CHECKPOINT_MIB").unwrap_or(CHECKPOINT_MIB);

@@ -97,6 +97,7 @@ fn in_all_states_of_the_links_a_node_that_reaches_a_quorum_both_ways_leads() {
         pause: Duration::from_millis(1),
         deadline: CALL,
         patient: true,
+        spreads: false,
         seed: seed(),
     };
     let mut scene = Scene::start(Setup { quorums: Quorums::new(3, 2).unwrap(), load, checkpoint_mib: 1 });
@@ -135,6 +136,7 @@ fn a_leader_that_hears_too_few_for_a_write_gives_way_to_one_that_hears_enough() 
         pause: Duration::from_millis(1),
         deadline: CALL,
         patient: true,
+        spreads: false,
         seed: seed(),
     };
     let mut scene = Scene::start(Setup { quorums: Quorums::new(4, 3).unwrap(), load, checkpoint_mib: 1 });

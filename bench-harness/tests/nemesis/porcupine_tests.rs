@@ -94,6 +94,7 @@ fn a_stale_read_and_a_lost_write_are_found_in_the_history_of_a_real_failover() {
         pause: Duration::ZERO,
         deadline: CALL,
         patient: false,
+        spreads: false,
         seed: seed(),
     };
     let mut scene = Scene::start(Setup { quorums: Quorums::new(3, 2).unwrap(), load, checkpoint_mib: 1 });

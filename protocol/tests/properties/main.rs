@@ -20,8 +20,8 @@ use quorate_protocol::handshake::{
     Welcome,
 };
 use quorate_protocol::peer::{
-    Ack, Append, CheckpointAck, CheckpointChunk, CheckpointState, Inquire, PeerMessage, Position, Reject,
-    RejectReason, RequestVote, TimeoutNow, Vote,
+    Ack, Append, CheckpointAck, CheckpointChunk, CheckpointState, Inquire, PeerMessage, Position, ReadIndex,
+    ReadQuestion, Reject, RejectReason, RequestVote, TimeoutNow, Vote,
 };
 use quorate_protocol::request::{
     Acks, Consistency, Expected, Mutation, Operation, Range, RangeEnd, Request, SessionSequence, Token,

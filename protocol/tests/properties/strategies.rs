@@ -190,6 +190,7 @@ fn any_consistency() -> impl Strategy<Value = Consistency> {
         Just(Consistency::Linearizable),
         any_token().prop_map(Consistency::Session),
         Just(Consistency::Local),
+        Just(Consistency::LinearizableAtMember),
     ]
 }
 
@@ -520,7 +521,15 @@ pub(crate) fn any_peer_message() -> impl Strategy<Value = PeerMessage<'static>> 
         }),
         any_checkpoint_chunk().prop_map(PeerMessage::CheckpointChunk),
         any_checkpoint_ack().prop_map(PeerMessage::CheckpointAck),
+        any_read_question().prop_map(PeerMessage::ReadQuestion),
+        (any_read_question(), any::<(u64, Option<u64>)>()).prop_map(|(question, (index, time))| {
+            PeerMessage::ReadIndex(ReadIndex { question, index, time })
+        }),
     ]
+}
+
+fn any_read_question() -> impl Strategy<Value = ReadQuestion> {
+    any::<[u64; 3]>().prop_map(|[term, process, number]| ReadQuestion { term, process, number })
 }
 
 fn any_checkpoint_chunk() -> impl Strategy<Value = CheckpointChunk<'static>> {

@@ -223,7 +223,9 @@ impl Cluster {
 
     /// Counts a linearizable read if another node than the leader has answered it (R46).
     fn count_read_at_member(&self, host: Host, read: &Read<'_>) {
-        let Some(replica) = self.machines[host].replica().filter(|replica| !replica.is_leader()) else { return };
+        let Some(replica) = self.machines[host].replica().filter(|replica| !replica.is_leader()) else {
+            return;
+        };
         count(if replica.is_voting() { Happened::ReadsAtFollowers } else { Happened::ReadsAtLearners });
         count_if(!replica.members().is_settled(replica.commit()), Happened::ReadsAtMembersDuringChanges);
         let may_expire = read.items.iter().any(|item| item.record.deadline.is_some());

@@ -14,7 +14,15 @@ const CAMPAIGN: Campaign = Campaign {
     run,
     sample: 12,
     seconds: 8,
-    common_events: &["Writes", "Reads", "ReadsAtFollowers", "Repeats", "WatchedChanges", "LocksTaken", "Checkpoints"],
+    common_events: &[
+        "Writes",
+        "Reads",
+        "ReadsAtFollowers",
+        "Repeats",
+        "WatchedChanges",
+        "LocksTaken",
+        "Checkpoints",
+    ],
     events: || [&Cluster::all_events(), counts::ALL, &entrance::COUNTED, &[DISK_TIMEOUTS]].concat(),
     mutants: MUTANTS,
 };

@@ -35,9 +35,11 @@ impl Cluster {
     /// The same holds for the nodes that still follow the former leader.
     pub(super) fn read_in_former_terms(&mut self) {
         let term = self.oracle.term(self.oracle.last());
-        let former = self.replicas().filter(|(_, replica)| replica.leader().is_some() && replica.term() < term);
+        let former =
+            self.replicas().filter(|(_, replica)| replica.leader().is_some() && replica.term() < term);
         for (host, is_leader) in Vec::from_iter(former.map(|(host, replica)| (host, replica.is_leader()))) {
-            let consistency = if is_leader { Consistency::Linearizable } else { Consistency::LinearizableAtMember };
+            let consistency =
+                if is_leader { Consistency::Linearizable } else { Consistency::LinearizableAtMember };
             self.ask(host, 1000, Operation::Get { consistency, key: b"key 0" });
         }
     }

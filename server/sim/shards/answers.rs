@@ -91,7 +91,10 @@ impl World {
             }
             Operation::Read { .. } => {
                 count("reads that are sent on");
-                count_if(self.is_linearizable_at_follower(host, request), "linearizable reads that followers send on");
+                count_if(
+                    self.is_linearizable_at_follower(host, request),
+                    "linearizable reads that followers send on",
+                );
             }
             Operation::Watch { owned: None, .. } => count("watches that see the division"),
             _ => {}

@@ -129,8 +129,17 @@ impl Scene {
         let keys = KEYS;
         let counters = COUNTERS;
         let pause = Duration::ZERO;
-        let load =
-            Load { connections, callers: 1, keys, counters, pause, deadline: CALL, patient: false, seed };
+        let load = Load {
+            connections,
+            callers: 1,
+            keys,
+            counters,
+            pause,
+            deadline: CALL,
+            patient: false,
+            spreads: true,
+            seed,
+        };
         let mut scene = Self {
             clients: Some(Clients::start(first.addresses(), load, Arc::clone(&recorder))),
             entrance: (1, connect(&first)),

@@ -33,7 +33,10 @@ use quorate_protocol::entry::{self, Payload};
 use quorate_protocol::request::{Mutation, Write};
 use quorate_protocol::{Incarnation, Index, Leadership, Member, NodeId, Quorums, Term};
 
-use super::{Durable, Input, Membership, Output, QuestionTicket, ReadState, ReadTicket, Recovered, Replica, Settings, Time};
+use super::{
+    Durable, Input, Membership, Output, QuestionTicket, ReadState, ReadTicket, Recovered, Replica, Settings,
+    Time,
+};
 
 const HEARTBEAT: Duration = Duration::from_millis(50);
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);

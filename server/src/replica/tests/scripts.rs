@@ -364,7 +364,9 @@ pub(super) fn describe(message: &Message) -> String {
         PeerMessage::ReadQuestion(question) => {
             format!("question {}: how far must I apply? in term {}", question.number, question.term)
         }
-        PeerMessage::ReadIndex(answer) => format!("answer {}: up to {}", answer.question.number, answer.index),
+        PeerMessage::ReadIndex(answer) => {
+            format!("answer {}: up to {}", answer.question.number, answer.index)
+        }
         other => format!("{other:?}"),
     }
 }

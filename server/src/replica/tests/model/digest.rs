@@ -200,7 +200,14 @@ fn towards_node(replica: &Replica, disk: &Disk, node: NodeId) -> u64 {
     let is_voted_for = replica.hard_state.voted_for == Some(node);
     let progress = replica.follower(node).map(progress);
     let members = (members(replica, node), noted_admissions(disk, node));
-    hash_of((is_voted_for, replica.leader == Some(node), ballots, progress, members, questions_of(replica, node)))
+    hash_of((
+        is_voted_for,
+        replica.leader == Some(node),
+        ballots,
+        progress,
+        members,
+        questions_of(replica, node),
+    ))
 }
 
 /// A hash of the admissions of a node's directories, and of which of them are known to be committed. Once there

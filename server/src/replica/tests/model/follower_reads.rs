@@ -3,19 +3,59 @@
 use super::limits::{prompt, small};
 use super::searches::{finds, holds, keep_the_rules};
 use super::*;
-use crate::sim::is_exhaustive;
+
+const FOLLOWER: &str = "a follower answers a read";
+const LEARNER: &str = "a learner answers a read";
+const ALL: &[u8] = &[1, 2, 3];
+
+/// Models with a second leader, and with a change or a rarer event.
+const LARGE: [fn() -> Small; 8] = [
+    || prompt(3, 2, 2, 1).with_follower_reads(1),
+    || prompt(3, 2, 2, 0).with_follower_reads(1).with_crashes(1),
+    || prompt(3, 2, 2, 0).with_follower_reads(1).with_delays(1),
+    || prompt(2, 2, 2, 0).with_follower_reads(1).with_learners(1),
+    || prompt(3, 2, 2, 0).with_follower_reads(1).changing_to(&[(ALL, 3)]),
+    || prompt(3, 2, 2, 0).with_follower_reads(1).changing_to(&[(&[1, 2], 2)]),
+    || prompt(3, 2, 2, 0).with_follower_reads(1).changing_to(&[(&[1], 1)]),
+    || small(3, 2, 1, 1).with_follower_reads(1),
+];
 
 #[test]
-fn measure() {
-    let all: &[u8] = &[1, 2, 3];
-    let text = std::env::var("M").unwrap();
-    for text in text.split(' ') {
-    let v: Vec<u8> = text.split(',').map(|number| number.parse().unwrap()).collect();
-    let &[p, m, n, terms, entries, reads, crashes, delays, repeats, learners, wipes, change, mutant] = &v[..] else { panic!() };
-    let model = [small, prompt][p as usize](m, n, terms.into(), entries).with_follower_reads(reads).with_crashes(crashes).with_delays(delays).with_repeats(repeats).with_learners(learners).with_wipes(wipes);
-    let model = match change { 0 => model, 1 => model.changing_to(&[(all, 1)]), 2 => model.changing_to(&[(all, 2)]), 3 => model.changing_to(&[(all, 3)]), 4 => model.changing_to(&[(&[1, 2], 2)]), 5 => model.changing_to(&[(&[1], 1)]), _ => model.changing_to(&[(&[1, 3], 1)]) };
-    let mutant = [None, Some(Mutant::FollowerReadsWithoutAsking), Some(Mutant::FollowerReusesAnswer), Some(Mutant::AnyAskerConfirms), Some(Mutant::AnswerOfEarlierProcess)][mutant as usize];
-    print!("{text} ");
-    searches::explore(Small { mutant, ..model }, 1, Duration::from_secs(std::env::var("T").unwrap().parse().unwrap()));
-    }
+fn followers_and_learners_read_what_was_committed() {
+    holds(prompt(3, 2, 1, 1).with_follower_reads(2), &[FOLLOWER, "a client's entry is committed"]);
+    holds(prompt(2, 2, 1, 1).with_follower_reads(1).with_learners(1), &[FOLLOWER, LEARNER]);
+    holds(restarting(), &[FOLLOWER]);
+}
+
+#[test]
+fn followers_read_what_was_committed_while_the_leader_changes() {
+    holds(prompt(3, 2, 2, 0).with_follower_reads(1), &[FOLLOWER, "a second leader commits"]);
+}
+
+#[test]
+fn followers_and_learners_read_what_was_committed_while_the_members_or_n_change() {
+    let reading = |m, n| prompt(m, n, 1, 0).with_follower_reads(1);
+    holds(reading(3, 2).changing_to(&[(ALL, 3)]), &[FOLLOWER, "a change settles"]);
+    holds(reading(3, 2).changing_to(&[(&[1, 2], 2)]), &[FOLLOWER, LEARNER, "a change settles"]);
+    holds(reading(2, 2).changing_to(&[(ALL, 2)]), &[FOLLOWER, LEARNER, "a change settles"]);
+    holds(reading(3, 2).with_wipes(1), &[FOLLOWER, LEARNER, "a newcomer counts"]);
+}
+
+/// An answer may be repeated after its follower has restarted.
+fn restarting() -> Small {
+    prompt(2, 1, 1, 1).with_follower_reads(2).with_crashes(1).with_repeats(1)
+}
+
+#[test]
+fn known_bugs_of_questions_give_stale_reads() {
+    let rule = "reads see what was committed";
+    finds(Mutant::FollowerReadsWithoutAsking, prompt(3, 2, 1, 1).with_follower_reads(1), rule);
+    finds(Mutant::FollowerReusesAnswer, prompt(3, 2, 1, 1).with_follower_reads(2), rule);
+    finds(Mutant::AnswerOfEarlierProcess, restarting(), rule);
+}
+
+#[test]
+#[ignore = "night: explores large models"]
+fn the_whole_space_keeps_the_rules_while_followers_read() {
+    keep_the_rules(LARGE.iter().map(|model| model()));
 }

@@ -43,7 +43,7 @@
 //! # How far it goes
 //!
 //! `cargo test` explores the smallest clusters. This command explores all models in [`searches`],
-//! [`changes`], [`directories`] and [`follower_reads`] completely. The headers of the last three have their own tables.
+//! [`changes`], [`directories`] and [`follower_reads`] completely. The headers of `changes` and `directories` have their own tables.
 //!
 //! ```text
 //! QUORATE_EXHAUSTIVE=1 cargo test --profile exhaustive -p quorate-server --lib replica::tests::model -- --include-ignored --nocapture --test-threads=1

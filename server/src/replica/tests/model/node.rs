@@ -10,8 +10,8 @@ use quorate_protocol::peer::{Ack, PeerMessage, Vote};
 
 use super::super::super::election::Xorshift;
 use super::super::super::{
-    Input, LogCommand, LogRead, Membership, Message, Output, ReadState, Recovered, Replica, Role,
-    Settings, Time,
+    Input, LogCommand, LogRead, Membership, Message, Output, ReadState, Recovered, Replica, Role, Settings,
+    Time,
 };
 use super::digest::{Marks, hash_of};
 use super::disk::{Directory, Disk, Operation, Shelf, directory_of, incarnation_of, split};

@@ -27,7 +27,9 @@
 //! leader's knowledge of a follower also matters if the follower was removed, because it may be added again.
 
 use super::super::super::{Flow, Progress, Role};
-use super::digest::{Marks, configurations, hash_of, members, noted_configurations, own_questions, questions_of};
+use super::digest::{
+    Marks, configurations, hash_of, members, noted_configurations, own_questions, questions_of,
+};
 use super::disk::Operation;
 use super::node::{Node, gives_up_alone, is_about_to_settle, may_lead};
 use super::{Index, NodeId, Term};
@@ -251,7 +253,14 @@ impl Still<'_> {
         // A node asks the leader that it knows, whatever has become of that node.
         let may_ask = self.outlook.asks && is(own.leader) && node != other && !self.cut.has(node, other);
         let questions = (may_ask, own.questions[other]);
-        hash_of((is_voted_for, matched, followed, questions, own.members[other], own.directories.towards[other]))
+        hash_of((
+            is_voted_for,
+            matched,
+            followed,
+            questions,
+            own.members[other],
+            own.directories.towards[other],
+        ))
     }
 
     fn followed(&self, leader: usize, node: usize) -> u64 {
