@@ -87,7 +87,8 @@ pub fn records_at_member<'a>(
             keys: Keys(keys.iter().map(|key| &*key.0).collect()),
             values,
         };
-        let mut call = Call::new(&shared, open_call.deadline, Policy::ReplicaRead { is_linearizable: true });
+        let mut call =
+            Call::new(&shared, open_call.deadline, Policy::ReplicaRead(crate::Consistency::Linearizable));
         let records = match call.read(Consistency::LinearizableAtMember, read).await {
             Ok(Reply::Records(records)) if records.found.len() == keys.len() => Ok(*records),
             Ok(_) => Err(Error::BadAnswer),

@@ -111,7 +111,7 @@ impl Consistency {
     /// Returns the consistency in the form that requests use, and how the read is tried.
     #[inline]
     fn of(self, shared: &Shared) -> (request::Consistency, Policy<'static>) {
-        let at_replica = Policy::ReplicaRead { is_linearizable: self == Self::Linearizable };
+        let at_replica = Policy::ReplicaRead(self);
         match (self, shared.settings.read_from) {
             (Self::Linearizable, ReadFrom::Nearest) => {
                 (request::Consistency::Linearizable, Policy::Harmless(Target::Leader))
@@ -189,7 +189,7 @@ impl<'a> Parameters<'a, Lookup> for GetParameters<'a> {
         let get = |consistency| Operation::Get { consistency, key: &self.key.0 };
         let first = match policy.target() {
             Target::Leader => FirstTry::begin(shared, deadline, policy, |_| get(consistency), waker),
-            Target::Any => FirstTry::begin_at_replica(shared, deadline, consistency, get, waker),
+            Target::Any => FirstTry::begin_at_replica(shared, deadline, policy, consistency, get, waker),
         };
         first.map_err(Some)
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate_protocol::request::{Consistency, Operation};
 use quorate_protocol::response::Refusal;
-use quorate_protocol::user;
+use quorate_protocol::{extension, user};
 
 use crate::cluster::deadline::{Deadline, within};
 use crate::cluster::link::Link;
@@ -26,7 +26,7 @@ pub(crate) const PROBE_KEY: &[u8] = user::RESERVED;
 /// What a replica is chosen for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    Read,
+    Read(crate::Consistency),
     /// A watch, or a question about a node. It causes no pings, which would keep a connection to every node.
     Other,
 }
@@ -52,11 +52,11 @@ impl Shared {
                 is_leader: route.leader() == Some(choice.index),
                 has_fallback: links.len() > 1,
             };
-            let pings = if purpose == Purpose::Read { route.take_due_pings(now) } else { Vec::new() };
+            let pings = if purpose != Purpose::Other { route.take_due_pings(now) } else { Vec::new() };
             let probe = route.next_probe(now, self.settings.probe_pause);
             (reader, pings, probe.map(|index| (index, route.was_behind(index))))
         });
-        pings.into_iter().for_each(|index| self.ping(self.link_at(index)));
+        pings.into_iter().for_each(|index| self.ping(self.link_at(index), purpose));
         if let Some((index, was_behind)) = probe {
             self.probe(self.link_at(index), was_behind);
         }
@@ -65,10 +65,10 @@ impl Shared {
 
     /// Returns the link for a read after the first ping has found a current replica, which is then the nearest. Takes
     /// a guess after `until`.
-    pub(super) async fn await_reader(self: &Arc<Self>, until: Instant) -> Arc<Link> {
+    pub(super) async fn await_reader(self: &Arc<Self>, purpose: Purpose, until: Instant) -> Arc<Link> {
         loop {
             let ping_ended = self.ping_ended.listen();
-            let reader = self.reader(Purpose::Read, runtime::now());
+            let reader = self.reader(purpose, runtime::now());
             if reader.confidence != Confidence::Guessed
                 || within(Timer::at(until), ping_ended).await.is_none()
             {
@@ -78,16 +78,35 @@ impl Shared {
     }
 
     /// Measures the distance to a server, and asks whether it is stale.
+    ///
+    /// A server that lags behind or is far from the leader answers pings at once, but reads late. So if its reads have been
+    /// slow, a read of the same kind follows, which shows when it has recovered.
     #[cold]
-    fn ping(self: &Arc<Self>, link: Arc<Link>) {
+    fn ping(self: &Arc<Self>, link: Arc<Link>, purpose: Purpose) {
         let shared = self.clone();
         self.spawn(async move {
-            let result = link.timed_ping(Deadline::after(PING_TIMEOUT)).await;
-            shared.update_server(&link, |route, index| match result {
-                Some((answer, took)) => route.note_ping(index, took, shows_stale(&answer), runtime::now()),
+            let result =
+                link.timed_exchange(&extension::Operation::Staleness, Deadline::after(PING_TIMEOUT)).await;
+            shared.update_server(&link, |route, index| match &result {
+                Some((answer, request)) => {
+                    route.note_ping(index, request.elapsed(), shows_stale(answer), runtime::now())
+                }
                 None => route.note_failed_ping(index, runtime::now()),
             });
             shared.ping_ended.notify_all();
+            if result.is_some() && link.load().may_count_as_slow() {
+                let consistency = match purpose {
+                    Purpose::Read(crate::Consistency::Linearizable) => Consistency::LinearizableAtMember,
+                    Purpose::Read(crate::Consistency::Session) => {
+                        Consistency::Session(shared.sessions.seen())
+                    }
+                    _ => Consistency::Local,
+                };
+                let read = Operation::Get { consistency, key: PROBE_KEY };
+                if let Some((_, request)) = link.timed_exchange(&read, Deadline::after(PROBE_TIMEOUT)).await {
+                    link.note_timed_answer(request);
+                }
+            }
         });
     }
 

@@ -23,6 +23,8 @@ enum State {
     Current,
     Stale,
     Paused,
+    /// It answers pings at once, and reads late.
+    Lagging,
     /// It refuses reads for a moment.
     Unready,
     /// It runs release 0.1.7.
@@ -56,6 +58,9 @@ impl Replica {
         match request {
             _ if state == State::Paused => {}
             Ok(Request { id, operation: Operation::Get { consistency, .. }, .. }) => {
+                if state == State::Lagging {
+                    Timer::after(FAR).await;
+                }
                 let outcome = match (consistency, state, leader) {
                     (_, State::Unready, _) => Outcome::Refused(Refusal::NotReady("not yet".into())),
                     (request::Consistency::LinearizableAtMember, State::Released, _) => unsupported(),
@@ -207,12 +212,15 @@ fn a_stale_replica_gets_reads_only_while_no_current_one_is_reachable() {
 }
 
 #[test]
-fn a_paused_replica_delays_one_read_and_gets_reads_again_when_it_continues() {
-    for connect in [Cluster::session_reader, Cluster::spreading_reader] {
+fn a_paused_or_lagging_replica_delays_one_read_and_gets_reads_again_when_it_has_recovered() {
+    let readers = [Cluster::session_reader, Cluster::spreading_reader];
+    for (connect, state) in
+        readers.into_iter().flat_map(|connect| [(connect, State::Paused), (connect, State::Lagging)])
+    {
         let cluster = Cluster::start(&[NEAR + NEAR, NEAR, NEAR + NEAR]);
         let client = connect(&cluster);
         cluster.busy(&client);
-        cluster.set_state(1, State::Paused);
+        cluster.set_state(1, state);
         let times = cluster.paced(&client, 200, Duration::from_millis(50));
         assert!(times.iter().filter(|time| **time > FAR / 10).count() <= 1, "{times:?}");
 

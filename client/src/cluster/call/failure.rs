@@ -210,7 +210,7 @@ impl Call<'_> {
     fn congestion_cause(&self, link: &Link) -> TryFailure {
         match (link.congestion_cause(), &self.policy) {
             // The refusal advises to write less, which does not explain why a read was held.
-            (TryFailure::Refused(_), Policy::Harmless(_) | Policy::ReplicaRead { .. }) => TryFailure::Full,
+            (TryFailure::Refused(_), Policy::Harmless(_) | Policy::ReplicaRead(_)) => TryFailure::Full,
             (failure, _) => failure,
         }
     }

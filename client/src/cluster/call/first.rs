@@ -12,7 +12,6 @@ use quorate_protocol::request::{Consistency, SessionSequence, Token};
 use super::{Call, Policy, Target};
 use crate::cluster::deadline::Deadline;
 use crate::cluster::link::{Link, Outgoing, PendingAnswer, TimedRequest};
-use crate::cluster::readers::Purpose;
 use crate::cluster::route::Confidence;
 use crate::cluster::shared::Shared;
 use crate::cluster::trace::{self, CallTrace};
@@ -49,12 +48,12 @@ impl<'a> FirstTry<'a> {
     pub(crate) fn begin_at_replica<O: Outgoing>(
         shared: &'a Arc<Shared>,
         mut deadline: Deadline,
+        policy: Policy<'a>,
         consistency: Consistency,
         operation: impl FnOnce(Consistency) -> O,
         waker: &Waker,
     ) -> Result<Self, Box<Call<'a>>> {
-        let policy = Policy::ReplicaRead { is_linearizable: consistency.is_linearizable() };
-        let reader = shared.reader(Purpose::Read, deadline.refreshed_at());
+        let reader = shared.reader(policy.read_purpose(), deadline.refreshed_at());
         if reader.confidence != Confidence::Sure {
             return Err(Box::new(Call::new(shared, deadline, policy)));
         }

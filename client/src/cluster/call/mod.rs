@@ -35,6 +35,7 @@ use crate::cluster::shared::Shared;
 use crate::cluster::trace::CallTrace;
 use crate::model::error::Error;
 use crate::model::reply::{Answer, Reply};
+use crate::model::settings::Consistency;
 
 use brief::BriefLink;
 use bulk::BulkTimeout;
@@ -59,7 +60,7 @@ pub(crate) enum Policy<'a> {
     /// The call does no harm if it is carried out twice, such as a read.
     Harmless(Target),
     /// A read of the application that any replica may answer.
-    ReplicaRead { is_linearizable: bool },
+    ReplicaRead(Consistency),
     /// A harmless question to the leader that must not cost it a lasting connection. If a connection has to be
     /// opened, it is closed afterwards. The call fails at once if the server has too many connections.
     Brief,
@@ -78,14 +79,14 @@ impl Policy<'_> {
     pub(crate) fn target(&self) -> Target {
         match self {
             Self::Harmless(target) => *target,
-            Self::ReplicaRead { .. } => Target::Any,
+            Self::ReplicaRead(_) => Target::Any,
             _ => Target::Leader,
         }
     }
 
     fn retry_policy(&self) -> RetryPolicy {
         match self {
-            Self::Harmless(_) | Self::ReplicaRead { .. } | Self::Brief => RetryPolicy::Harmless,
+            Self::Harmless(_) | Self::ReplicaRead(_) | Self::Brief => RetryPolicy::Harmless,
             Self::Idempotent => RetryPolicy::Idempotent,
             Self::ExactlyOnce(slot) => RetryPolicy::InSession(slot.write_id),
             Self::AtMostOnce | Self::AtMostOnceIfReady => RetryPolicy::Never,
@@ -208,7 +209,8 @@ impl<'a> Call<'a> {
         }
         loop {
             if let Some(until) = self.prefer_reader() {
-                self.preferred_link = Some(Box::pin(self.shared.await_reader(until)).await);
+                self.preferred_link =
+                    Some(Box::pin(self.shared.await_reader(self.policy.read_purpose(), until)).await);
                 self.deadline.refresh();
             }
             let mut link = self.choose_link();

@@ -26,8 +26,15 @@ impl Target {
 }
 
 impl Policy<'_> {
+    pub(super) fn read_purpose(&self) -> Purpose {
+        match self {
+            Self::ReplicaRead(consistency) => Purpose::Read(*consistency),
+            _ => Purpose::Other,
+        }
+    }
+
     pub(super) fn is_linearizable_at_any(&self) -> bool {
-        matches!(self, Self::ReplicaRead { is_linearizable: true })
+        matches!(self, Self::ReplicaRead(crate::Consistency::Linearizable))
     }
 }
 
@@ -51,10 +58,10 @@ impl Call<'_> {
     #[inline]
     pub(super) fn prefer_reader(&mut self) -> Option<Instant> {
         let is_open_choice = self.target == Target::Any && self.preferred_link.is_none();
-        if !is_open_choice || !matches!(self.policy, Policy::ReplicaRead { .. }) {
+        if !is_open_choice || !matches!(self.policy, Policy::ReplicaRead(_)) {
             return None;
         }
-        let reader = self.shared.reader(Purpose::Read, self.deadline.refreshed_at());
+        let reader = self.shared.reader(self.policy.read_purpose(), self.deadline.refreshed_at());
         // After a failure, the read has waited long enough.
         if reader.confidence == Confidence::Guessed && self.pauses.is_none() {
             return Some(self.deadline.connect_deadline(reader.link.attempt_delay()));
@@ -66,8 +73,8 @@ impl Call<'_> {
     /// Notes the server of a read's next try, and begins to time it. Returns none for other calls.
     #[inline]
     pub(super) fn begin_read_at(&mut self, link: &Arc<Link>) -> Option<(usize, TimedRequest)> {
-        let Policy::ReplicaRead { is_linearizable } = self.policy else { return None };
-        if is_linearizable && self.shared.is_leader(link) {
+        let Policy::ReplicaRead(_) = self.policy else { return None };
+        if self.policy.is_linearizable_at_any() && self.shared.is_leader(link) {
             self.target = Target::Leader;
         }
         Some((link.server_index, link.time_request(runtime::now())))

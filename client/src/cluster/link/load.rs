@@ -5,9 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::{Duration, Instant};
 
-use quorate_protocol::extension::Operation;
-
-use super::{ConnectionState, Link};
+use super::{ConnectionState, Link, Outgoing};
 use crate::cluster::deadline::Deadline;
 use crate::cluster::route::Load;
 use crate::model::lock;
@@ -52,34 +50,41 @@ impl Link {
         TimedRequest { sent_at: now, calls_ahead: self.load.open_calls.load(Relaxed) }
     }
 
-    /// Notes that a timed request was answered, and returns how long that took.
+    /// Notes that a timed read was answered.
     #[inline]
-    pub(crate) fn note_timed_answer(&self, request: TimedRequest) -> Duration {
-        let took = runtime::elapsed(request.sent_at);
-        let sample_ns = took.as_nanos() as u64 / u64::from(request.calls_ahead + 1);
-        // With half the weight, one read makes the client leave a slow server, and a few pings bring it back.
+    pub(crate) fn note_timed_answer(&self, request: TimedRequest) {
+        let sample_ns = request.elapsed().as_nanos() as u64 / u64::from(request.calls_ahead + 1);
+        // With half the weight, one read makes the client leave a slow server, and a few probes bring it back.
         let pace_ns = match self.load.pace_ns.load(Relaxed) {
             0 => sample_ns,
             pace_ns => pace_ns.midpoint(sample_ns),
         };
         self.load.pace_ns.store(pace_ns, Relaxed);
-        took
     }
 
-    /// Asks the server whether it is stale. Returns its answer, and how long that took without the handshake.
-    pub(crate) async fn timed_ping(&self, mut deadline: Deadline) -> Option<(Answer, Duration)> {
+    /// Makes a request of the client's own. Returns the server's answer, and the request's timing without the handshake.
+    pub(crate) async fn timed_exchange(
+        &self,
+        operation: &impl Outgoing,
+        mut deadline: Deadline,
+    ) -> Option<(Answer, TimedRequest)> {
         let _slot = PingSlot::new(self);
         loop {
             deadline.refresh();
             let request = self.time_request(deadline.refreshed_at());
-            match self.exchange(&Operation::Staleness, deadline).await.ok()? {
+            match self.exchange(operation, deadline).await.ok()? {
                 Answer::Proceed(_) => {}
-                answer @ (Answer::Reply(_) | Answer::Refused(_)) => {
-                    return Some((answer, self.note_timed_answer(request)));
-                }
+                answer @ (Answer::Reply(_) | Answer::Refused(_)) => return Some((answer, request)),
                 _ => return None,
             }
         }
+    }
+}
+
+impl TimedRequest {
+    #[inline]
+    pub(crate) fn elapsed(self) -> Duration {
+        runtime::elapsed(self.sent_at)
     }
 }
 

@@ -36,6 +36,13 @@ pub(crate) struct Load {
     pub(crate) pace_ns: u64,
 }
 
+impl Load {
+    /// Whether the server could get no reads at all because of its pace, and so no chance to show a better one.
+    pub(crate) fn may_count_as_slow(self) -> bool {
+        self.pace_ns > SLACK_NS
+    }
+}
+
 /// What the pings of a server have found.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pinged {
