@@ -12,6 +12,9 @@ use crate::model::figures::{
 use crate::model::plan::ReadFrom;
 use crate::model::units::listed;
 
+/// A p99 varies much from run to run, so only one that is this many times as long as another is worth a sentence.
+const TAIL_FACTOR: f64 = 5.0;
+
 pub(super) fn table(document: &mut Document, groups: &[Group<'_>]) {
     several_cases(document, groups, |_, line| columns(&line.row));
     if answer::lines(groups).any(|line| stale_for(&line.row).is_some()) {
@@ -41,7 +44,7 @@ fn stale_share(row: &Row<'_>) -> Option<f64> {
 
 /// How long a follower goes on returning an old value. Linearizable reads wait instead.
 fn stale_for(row: &Row<'_>) -> Option<String> {
-    if !row.case.load.allows_stale_reads() {
+    if !row.case.load.allows_stale_reads() || row.case.load.reads >= 1.0 {
         return None;
     }
     // A probe waits for its follower, so the farther that is, the fewer there are. Even a few tell its distance.
@@ -54,7 +57,7 @@ pub(super) fn conclusion(groups: &[Group<'_>]) -> Vec<Paragraph> {
         let ranking = Ranking::of(group)?;
         Some(match &group.lines[..] {
             [only] => vec![one_case(group, &only.row)?],
-            _ if group.compares_reads() => fastest_place(&ranking),
+            _ if group.compares_reads() => fastest_place(&ranking).into_iter().chain(tail(group)).collect(),
             _ => vec![range(group, &ranking)],
         })
     };
@@ -77,6 +80,9 @@ fn range(group: &Group<'_>, Ranking { figure, lines }: &Ranking<'_, '_>) -> Stri
     let [fastest, slowest] = [lines[0], lines[lines.len() - 1]].map(named);
     let load = title_suffix(group);
     match *figure == READS_PER_S {
+        true if lines.iter().all(|(line, _)| shares_cpus(&line.row)) => {
+            format!("On shared CPUs, the cluster serves from {slowest} to {fastest} reads a second{load}.")
+        }
         true => format!("The cluster serves from {slowest} to {fastest} reads a second{load}."),
         false => format!("The median read takes from {fastest} to {slowest}{load}."),
     }
@@ -89,6 +95,16 @@ fn fastest_place(ranking: &Ranking<'_, '_>) -> Paragraph {
         true => format!("{} a second", READS_PER_S.show(value)),
         false => format!("a median of {}", READ_P50.show(value)),
     };
+    let close = ranking.close_to_first();
+    let is_close = |line: &Line<'_>| close.iter().any(|other| std::ptr::eq(*other, line));
+    let linearizable = ranking.lines.iter().find(|(line, _)| place(line).is_linearizable());
+    // A lead that may be chance is not worth a weaker guarantee.
+    if let Some((line, value)) = linearizable
+        && is_close(line)
+    {
+        let reads = place(line).in_words();
+        return vec![format!("No other reads were clearly faster than {reads}, with {}.", speed(*value))];
+    }
     let (fastest, value) = ranking.lines[0];
     let stale = match stale_share(&fastest.row) {
         None => String::new(),
@@ -97,12 +113,12 @@ fn fastest_place(ranking: &Ranking<'_, '_>) -> Paragraph {
     };
     let mut sentences =
         vec![format!("The fastest were {}, with {}{stale}.", place(fastest).in_words(), speed(value))];
-    let close: Vec<_> = ranking.close_to_first().into_iter().map(|line| place(line).name()).collect();
+    let close: Vec<_> = close.iter().map(|line| place(line).name()).collect();
     if !close.is_empty() {
         sentences.push(format!("Their lead over {} may be chance.", listed(&close)));
     }
     if !place(fastest).is_linearizable()
-        && let Some((line, value)) = ranking.lines.iter().find(|(line, _)| place(line).is_linearizable())
+        && let Some((line, value)) = linearizable
     {
         sentences.push(format!(
             "Among linearizable reads, {} was best, with {}.",
@@ -111,6 +127,20 @@ fn fastest_place(ranking: &Ranking<'_, '_>) -> Paragraph {
         ));
     }
     sentences
+}
+
+/// Says if the slow reads of one place are much slower than those of another, which the medians hide.
+fn tail(group: &Group<'_>) -> Option<String> {
+    let p99s = group
+        .lines
+        .iter()
+        .filter_map(|line| Some((line.row.figure(&READ_P99)?, line.row.case.load.read_from)));
+    let (shortest, best) = p99s.clone().min_by(|(one, _), (other, _)| one.total_cmp(other))?;
+    let (longest, worst) = p99s.max_by(|(one, _), (other, _)| one.total_cmp(other))?;
+    (longest > TAIL_FACTOR * shortest).then(|| {
+        let [longest, shortest] = [longest, shortest].map(|us| READ_P99.show(us));
+        format!("The p99 was {longest} with {}, and {shortest} with {}.", worst.name(), best.name())
+    })
 }
 
 /// Says how stale the stalest reads were.
@@ -128,13 +158,18 @@ fn staleness(rows: &[&Row<'_>]) -> Option<String> {
     Some(format!("{most}{} of the {reads} missed an acknowledged write{time}.", STALE_SHARE.show(share)))
 }
 
+/// Whether the processors of this machine limit the rate.
+fn shares_cpus(row: &Row<'_>) -> bool {
+    row.is_closed() && row.case.capacity.is_none() && row.case.started_nodes() > 0
+}
+
 /// Says why more nodes serve no more reads, if the cases were chosen to show that they do.
 fn limit(rows: &[&Row<'_>]) -> Option<String> {
     let first = rows.first()?.case;
     let has_sizes = rows.iter().any(|row| row.case.replicas != first.replicas);
-    let has_places = rows.iter().any(|row| row.case.load.read_from != first.load.read_from);
-    let shares_cpus =
-        rows.iter().all(|row| row.is_closed() && row.case.capacity.is_none() && row.case.started_nodes() > 0);
+    let has_places =
+        rows.iter().any(|row| row.case.load.read_from != first.load.read_from && row.case.replicas > 1);
+    let shares_cpus = rows.iter().all(|row| shares_cpus(row));
     let only_leader = has_sizes && !has_places && first.load.read_from == ReadFrom::Leader;
     let advice = match (only_leader, shares_cpus && (has_sizes || has_places)) {
         (false, false) => return None,

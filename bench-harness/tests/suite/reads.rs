@@ -93,7 +93,7 @@ fn a_list_has_a_case_for_each_place_and_is_refused_where_it_means_nothing() {
     for (options, why) in [
         ("--reads 95% --read-from leader,leader", "name each value once"),
         ("--reads 95% --read-from leader,far", "possible values"),
-        ("--reads 95% --read-from leader,spread --target redis", "give --read-from one value"),
+        ("--reads 95% --read-from spread --target proxy", "leave --read-from out"),
     ] {
         assert!(plan_of(options).unwrap_err().contains(why), "{options}");
     }
@@ -128,6 +128,17 @@ fn each_place_has_its_rate_and_latency_beside_its_staleness() {
 }
 
 #[test]
+fn a_small_lead_of_weaker_reads_is_a_tie_and_only_a_long_tail_is_named() {
+    let screen_with = |median_us| {
+        let results = [FRESH, Reads { median_us: 180, ..FRESH }, Reads { median_us, ..FRESH }];
+        screen(&report_of("--reads 95% --rate 500 --read-from leader,followers,spread", &results))
+    };
+    let tie = "No other reads were clearly faster than reads from the leader, with a median of 200 µs.";
+    assert!(screen_with(400).contains(tie) && !screen_with(400).contains("The p99 was"));
+    assert!(screen_with(1000).contains("The p99 was 1.00 ms with spread, and 180 µs with followers."));
+}
+
+#[test]
 fn a_closed_loop_ranks_places_by_their_rate_and_admits_a_small_lead() {
     let results = [FRESH, Reads { per_second: 500.0, median_us: 900, stale: 0 }];
     let report = report_of("--reads 95% --read-from leader,spread --capacity 1MB/s", &results);
@@ -153,7 +164,8 @@ fn a_load_is_reported_as_reads_only_if_they_are_most_calls_or_go_to_followers() 
 fn a_single_node_makes_no_comparison_of_quorums_and_shared_cpus_get_a_hint() {
     let results = [44_707.0, 30_000.0, 14_228.0].map(|per_second| Reads { per_second, ..FRESH });
     let report = report_of("--replicas 1,3,7 --reads 100% --read-from replicas", &results);
-    let title = "The cluster serves from 14,228 (7 replicas) to 44,707 (1 replica) reads a second.";
+    let title =
+        "On shared CPUs, the cluster serves from 14,228 (7 replicas) to 44,707 (1 replica) reads a second.";
     assert_opens_with(&report, title, &["Read latency", "Reads per second"]);
     assert!(screen(&report).contains("run bench-harness scale, or add --capacity"));
     assert!(!screen(&report).contains("stale reads"), "nothing is written");

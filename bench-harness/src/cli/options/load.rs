@@ -143,14 +143,14 @@ impl LoadOptions {
         places.iter().flat_map(at).collect()
     }
 
-    /// Checks the list of --read-from. `has_other_stores` is true if any other store than Quorate is measured.
+    /// Checks the list of --read-from. `has_other_stores` is true if Quorate is compared with other stores.
     pub(super) fn check_read_from(&self, has_other_stores: bool) -> Result<(), String> {
         let places = &self.read_from;
         if (1..places.len()).any(|at| places[..at].contains(&places[at])) {
             return Err("--read-from has a value twice: name each value once".to_owned());
         }
         if has_other_stores && places.len() > 1 {
-            return Err("other stores always read from their leader: give --read-from one value".to_owned());
+            return Err("a comparison of stores takes one value of --read-from, for Quorate".to_owned());
         }
         Ok(())
     }

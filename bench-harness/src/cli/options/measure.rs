@@ -12,8 +12,8 @@ use crate::analysis::fail_if::Condition;
 use crate::model::failure::Failure;
 use crate::model::figures::Limit;
 use crate::model::plan::{
-    Arrivals, Capacity, Case, Fault, LeaderSettings, Load, NodeLink, PeerKind, Plan, Preparation, Rotation,
-    Scenario, System, Volume, durability_text,
+    Arrivals, Capacity, Case, Fault, LeaderSettings, Load, NodeLink, PeerKind, Plan, Preparation, ReadFrom,
+    Rotation, Scenario, System, Volume, durability_text,
 };
 use crate::model::slo::Slo;
 use crate::model::units::{format_bytes, parse_bytes, parse_duration, show_bytes};
@@ -256,7 +256,10 @@ impl Measure {
     }
 
     fn plan_of_options(&self, connected: u8) -> Result<Plan, String> {
-        self.load.check_read_from(self.target.is_some())?;
+        self.load.check_read_from(false)?;
+        if self.target.is_some() && self.load.read_from != [ReadFrom::Leader] {
+            return Err("with --target, the leader answers all reads: leave --read-from out".to_owned());
+        }
         let switches = if let Tls::Switches(List(switches)) = &self.tls { &switches[..] } else { &[false] };
         let mut cases = Vec::new();
         for load in self.load.loads(&[CLIENTS], self.slo.is_some() || self.overloads()) {

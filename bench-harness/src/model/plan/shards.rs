@@ -34,7 +34,7 @@ impl Case {
                 "faults but one add-shard at a given time",
             ),
             (self.probes_per_second > 0, "--probes"),
-            (self.load.read_from == ReadFrom::Followers, "--read-from followers, only with replicas"),
+            (self.load.read_from == ReadFrom::Followers, "--read-from followers"),
             (self.preparation == Some(Preparation::Restart), "a restart before the load"),
         ];
         match unfit.iter().find(|(is_given, _)| *is_given) {
