@@ -94,7 +94,7 @@ pub enum Outcome<'a> {
     /// The members of the cluster. This is also the answer to a request that changes the members or the
     /// quorum, once the change is complete.
     Members(Box<Members>),
-    /// Warnings about the node's machine or certificates, one per line; empty if there are none. They name
+    /// Warnings about the node's machine, certificates or links, one per line; empty if there are none. They name
     /// problems that do not stop the node, such as a data directory that is in memory.
     Warnings(&'a str),
 }

@@ -136,9 +136,15 @@ impl Base {
         ReplicaIdentity { stored: introduction.stored.filter(|_| !self.is_failing()), ..introduction }
     }
 
-    pub(super) fn tell_warnings(&self, requester: Requester, effects: &mut impl Effects) {
+    pub(super) fn tell_warnings(
+        &self,
+        requester: Requester,
+        of_links: Option<String>,
+        effects: &mut impl Effects,
+    ) {
         let certificates = effects.certificate_problem();
-        let all: Vec<&str> = self.settings.warnings.lines().chain(certificates.as_deref()).collect();
+        let of_machine = self.settings.warnings.lines();
+        let all: Vec<&str> = of_machine.chain(certificates.as_deref()).chain(of_links.as_deref()).collect();
         requester.tell(Outcome::Warnings(&all.join("\n")), effects);
     }
 

@@ -49,7 +49,7 @@ fn answer_request(
                 requester.tell(Outcome::Status(status.into()), effects)
             });
         }
-        Operation::Warnings => base.tell_warnings(requester, effects),
+        Operation::Warnings => base.tell_warnings(requester, None, effects),
         Operation::Health => {
             requester.tell_result(extension::Outcome::Health(health::of_forming(base)), effects)
         }

@@ -246,7 +246,8 @@ impl Replica {
 
     pub(super) fn restart_election_timer(&mut self, now: Time) {
         let timeout = self.random.next_timeout(self.shortest_timeout());
-        self.election_due = Some(now + timeout * self.election_backoff_factor());
+        self.election_due =
+            Some(now + timeout * self.election_backoff_factor() + self.round_trip_allowance());
     }
 
     /// This node may have promised its leader not to vote during a lease. So it must not vote for itself before

@@ -53,7 +53,7 @@ pub enum HandOverError {
 /// A leadership transfer that is under way.
 #[derive(Clone, Debug)]
 pub(super) struct LeadershipTransfer {
-    to: Option<NodeId>,
+    pub(super) to: Option<NodeId>,
     began_at: Time,
     deadline: Time,
     /// The second deadline of a leader that steps down for being late. It holds while the successor answers, and
@@ -117,7 +117,8 @@ impl Replica {
     }
 
     pub(super) fn begin_leadership_transfer(&mut self, now: Time, to: Option<NodeId>, is_late: bool) {
-        let deadline = now + TRANSFER_ELECTION_TIMEOUTS * self.settings.election_timeout;
+        let timeout = self.settings.election_timeout + self.allowance_with(to);
+        let deadline = now + TRANSFER_ELECTION_TIMEOUTS * timeout;
         let late_deadline = is_late.then_some(deadline);
         if let Role::Leader(leader) = &mut self.role {
             leader.leadership_transfer =
@@ -144,7 +145,7 @@ impl Replica {
     /// Continues a leadership transfer. Asks the successor to campaign as soon as it holds all entries, and
     /// gives up at the deadline.
     pub(super) fn advance_leadership_transfer(&mut self, now: Time) {
-        let timeout = self.settings.election_timeout;
+        let timeout = self.answer_timeout();
         let is_draining = self.log.commit() < self.log.last();
         let is_committing = is_draining && self.leads_quorum(now);
         let Role::Leader(leader) = &mut self.role else { return };
@@ -198,12 +199,13 @@ impl Replica {
     }
 
     pub(super) fn ask_to_campaign(&mut self, now: Time, to: NodeId) {
+        let timeout = self.answer_timeout();
         if let Role::Leader(leader) = &mut self.role {
             // The others may now vote for that follower. So this leader must not rely on its lease any more
             // (R22).
             leader.confirmations.has_lease_ended = true;
             if let Some(transfer) = &mut leader.leadership_transfer {
-                transfer.note_request(now, self.settings.election_timeout);
+                transfer.note_request(now, timeout);
             }
         }
         let term = self.hard_state.term;

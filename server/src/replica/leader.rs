@@ -336,11 +336,11 @@ impl Replica {
         }
     }
 
-    /// Whether this node was elected less than an election timeout ago and has committed nothing since.
+    /// Whether this node was elected less than an answer timeout ago and has committed nothing since.
     /// Followers that have not answered such a new leader may still be reachable.
     pub(super) fn has_just_become_leader(&self, now: Time) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let timeout = self.settings.election_timeout;
+        let timeout = self.answer_timeout();
         let is_new_leader =
             leader.leading_since.is_none_or(|leading_since| now.saturating_sub(leading_since) < timeout);
         self.uses_elections() && is_new_leader && self.log.commit() < leader.first_of_term

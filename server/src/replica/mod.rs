@@ -42,6 +42,7 @@ mod ballots;
 mod configure;
 mod counting;
 pub(crate) mod disk_work;
+mod distances;
 mod election;
 mod failover;
 mod follower;
@@ -98,6 +99,7 @@ pub use settings::{HardState, Recovered, Settings};
 pub(crate) use succession::{Survey, settling_time, time_limit};
 
 use ballots::Ballot;
+use distances::Distances;
 use election::{Candidate, SuspendedLeadership, Xorshift};
 use follower::Follower;
 use leader::Leader;
@@ -167,6 +169,7 @@ pub struct Replica {
     receiver: CheckpointReceiver,
     /// What this node has asked its leaders, for linearizable reads.
     questions: Questions,
+    distances: Distances,
     /// The reason why this node takes no entries; `None` if it takes them.
     obstacle: Option<Obstacle>,
     outputs: Vec<Output>,
@@ -215,6 +218,7 @@ impl Replica {
             leadership_count: 0,
             receiver: CheckpointReceiver::default(),
             questions: Questions::default(),
+            distances: Distances::default(),
             obstacle: None,
             outputs: Vec::new(),
             settings,

@@ -126,6 +126,10 @@ impl Voting {
         std::iter::once(self.newest).chain(self.pending.iter().rev().map(|(_, voters)| *voters))
     }
 
+    pub(super) fn nodes(&self) -> NodeSet {
+        self.nodes
+    }
+
     /// Whether a new entry could be committed without these nodes, if the others have their newest directories.
     pub(super) fn can_commit_without(&self, absent_nodes: NodeSet) -> bool {
         let has_enough = |voters: Voters, needed: u8| {

@@ -43,6 +43,10 @@ pub(crate) enum Mutant {
     AnyAskerConfirms,
     /// A follower accepts the answer to a question that it had sent before its restart.
     AnswerOfEarlierProcess,
+    /// A node waits no longer for far nodes than for near ones.
+    DistanceIgnored,
+    /// A link to the leader that is only long is expected to be fast under another leader.
+    DistanceTakenForQueue,
     /// A leader answers reads too early: the no-op of its term is not committed yet.
     ReadBeforeNoop,
     /// A replica with a damaged log tells the others where its log ends, although it may have lost later

@@ -3,6 +3,7 @@
 //!
 //! - `ordinary`: a load that fits does not fail. `overload`: goodput during an overload, and the recovery from it.
 //! - `leaders`: who leads if links and disks are slow. `hour`: the size of the files after many single writes.
+//! - `distance`: nodes that are far apart elect a leader, and keep it.
 //! - `routing`: clients find the leader through a load balancer, and past silent addresses.
 //! - `blackouts`: calls succeed again as soon as the network is back.
 //! - `application`: makes the calls, and records how they end. `bottleneck`: what limits the capacity.
@@ -14,6 +15,7 @@
 mod application;
 mod blackouts;
 mod bottleneck;
+mod distance;
 mod hour;
 mod leaders;
 mod ordinary;

@@ -77,7 +77,7 @@ impl LeadershipTransfers {
         from: NodeId,
         to: Option<NodeId>,
     ) {
-        let until = context.now + TRANSFER_TIMEOUTS * context.base.settings.election_timeout;
+        let until = context.now + TRANSFER_TIMEOUTS * context.replica.answer_timeout();
         self.0.push(HandOver { requester, to, from, term: context.replica.term(), until });
     }
 

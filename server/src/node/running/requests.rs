@@ -199,7 +199,10 @@ impl Running {
                     requester.tell(Outcome::Status(status.into()), effects)
                 });
             }
-            Operation::Warnings => base.tell_warnings(requester, effects),
+            Operation::Warnings => {
+                let of_links = self.vitals.distance_warning(&self.replica, base.settings.election_timeout);
+                base.tell_warnings(requester, of_links, effects);
+            }
             Operation::Health => {
                 requester.tell_result(extension::Outcome::Health(self.health(base)), effects)
             }

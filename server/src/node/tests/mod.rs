@@ -15,6 +15,7 @@ mod configuring;
 mod copies;
 mod deposed;
 mod disks;
+mod distance;
 mod divergence;
 mod expiry;
 mod failover;

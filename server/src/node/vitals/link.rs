@@ -11,6 +11,14 @@ use crate::replica::Time;
 /// In an overload, the log's window lets a queue grow to several times this delay.
 const QUEUE_DELAY_MIN: Time = Time::from_millis(25);
 
+/// What else a link carries.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Traffic {
+    /// Neither end leads.
+    Idle,
+    Entries,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Link {
     pub(super) first_question: Time,
@@ -21,6 +29,11 @@ pub(super) struct Link {
     round_trip: Time,
     /// The shortest round trip.
     pub(super) round_trip_min: Option<Time>,
+    /// The round trip without a queue: the shortest since the link was last idle. Unlike the shortest of all, it follows a
+    /// route that becomes longer.
+    pub(super) distance: Option<Time>,
+    /// When the present series of longer round trips on an idle link began to arrive.
+    longer_since: Option<Time>,
     pub(super) probe: BandwidthProbe,
 }
 
@@ -34,14 +47,27 @@ impl Link {
         self.awaited.get_or_insert(asked);
     }
 
-    pub(super) fn take_answer(&mut self, now: Time, asked: Time) {
+    pub(super) fn take_answer(&mut self, now: Time, asked: Time, traffic: Traffic) {
         if self.awaited.is_none() || !(self.first_question..=self.last_question).contains(&asked) {
             return;
         }
         self.awaited = (asked < self.last_question).then(|| self.last_question.min(asked + ASK_EVERY));
         (self.answered, self.round_trip) = (now, now.saturating_sub(asked));
+        self.note_distance(asked, traffic);
         self.round_trip_min =
             Some(self.round_trip_min.map_or(self.round_trip, |shortest| shortest.min(self.round_trip)));
+    }
+
+    fn note_distance(&mut self, asked: Time, traffic: Traffic) {
+        let distance = self.distance.get_or_insert(self.round_trip);
+        if traffic == Traffic::Entries || self.round_trip <= *distance {
+            *distance = self.round_trip.min(*distance);
+            self.longer_since = None;
+        } else if asked >= *self.longer_since.get_or_insert(self.answered) {
+            // A pause or an old queue delays only the questions that were asked before its end.
+            *distance = self.round_trip;
+            self.longer_since = None;
+        }
     }
 
     /// Roughly when a message that arrives now was sent: after the last answer, and before the next question arrived.
@@ -103,6 +129,23 @@ mod tests {
             round_trip_min: Some(Time::from_millis(shortest)),
             ..Link::default()
         }
+    }
+
+    #[test]
+    fn the_distance_rises_only_if_an_idle_link_stays_slow() {
+        let distance_after = |traffic, round_trips_ms: &[u64]| {
+            let mut link = Link::new(Time::ZERO);
+            for (second, round_trip_ms) in (1..).zip(round_trips_ms) {
+                let asked = Time::from_secs(second);
+                link.ask(asked);
+                link.take_answer(asked + Time::from_millis(*round_trip_ms), asked, traffic);
+            }
+            link.distance.unwrap().as_millis()
+        };
+        assert_eq!(distance_after(Traffic::Idle, &[1, 800, 810]), 810);
+        assert_eq!(distance_after(Traffic::Idle, &[1, 2900, 1900, 900]), 1, "a pause");
+        assert_eq!(distance_after(Traffic::Entries, &[1, 800, 810]), 1, "a queue");
+        assert_eq!(distance_after(Traffic::Entries, &[800, 810, 5]), 5);
     }
 
     #[test]

@@ -21,7 +21,7 @@ use super::effects::Effects;
 use super::writes::Delays;
 use crate::replica::{HardState, Replica, Survey, Time, settling_time, time_limit};
 use bandwidth::LoadMeter;
-use link::Link;
+use link::{Link, Traffic};
 use problems::{REPORT_AFTER, Slowness};
 
 /// A slow or refused write counts for this long.
@@ -82,7 +82,9 @@ impl Monitor {
         match (postscript, self.links.get_mut(&from)) {
             (Postscript::Vitals(_, vitals), Some(_)) => _ = replica.survey().reports.insert(from, *vitals),
             (Postscript::ClockAnswer(question, _), Some(link)) => {
-                link.take_answer(*now, Time::from_millis(question.asked_ms));
+                let is_loaded = replica.is_leader() || replica.recent_leader() == Some(from);
+                let traffic = if is_loaded { Traffic::Entries } else { Traffic::Idle };
+                link.take_answer(*now, Time::from_millis(question.asked_ms), traffic);
             }
             (Postscript::Ballast(sent, _), _) => {
                 base.members.tell(from, &Postscript::BallastArrived(*sent, *now), effects)
@@ -112,6 +114,28 @@ impl Monitor {
         reports.remove(&node);
         silent.remove(node);
         congested.remove(node);
+        self.tell_distances(replica);
+    }
+
+    fn distances(&self) -> impl Iterator<Item = (NodeId, Time)> {
+        self.links.iter().filter_map(|(node, link)| Some((*node, link.distance?)))
+    }
+
+    fn tell_distances(&self, replica: &mut Replica) {
+        let silent = replica.survey().silent;
+        replica.note_distances(self.distances().filter(|(node, _)| !silent.contains(*node)));
+    }
+
+    /// Warns if a round trip to a voting member takes longer than the election timeout.
+    pub(super) fn distance_warning(&self, replica: &Replica, timeout: Time) -> Option<String> {
+        let voters = replica.voting_nodes();
+        if !voters.contains(replica.node()) || !replica.uses_elections() {
+            return None;
+        }
+        // Both ends know a link, and one warning is enough.
+        let links = self.distances().filter(|(node, _)| voters.contains(*node) && *node > replica.node());
+        let (node, distance) = links.max_by_key(|(_, distance)| *distance)?;
+        (distance > timeout).then(|| problems::short_timeout(node, distance, timeout))
     }
 
     /// Counts an append of the leader. Returns roughly when it was sent, by this node's clock.
@@ -220,6 +244,9 @@ impl Monitor {
         survey.load = heard.map(|(_, vitals)| vitals.load).fold(survey.own.load, Option::max);
         survey.own.tested =
             self.links_where(|link| survey.load.is_some_and(|load| link.probe.beats(now, load)));
+        // With jitter, a link is often slow although its shortest round trip is not.
+        survey.distant = self.links_where(|link| link.distance > Some(limit * 3 / 4));
+        self.tell_distances(replica);
     }
 
     fn survey_node(&self, Context { replica, base, .. }: &mut Context<'_>, is_handicapped: bool) {

@@ -87,3 +87,13 @@ pub(super) fn slow_writes(queued: NodeSet) -> Problem {
     let text = format!("writes are late or refused{cause}");
     Problem::new(ProblemKind::SlowWrites, queued.iter(), text)
 }
+
+pub(super) fn short_timeout(node: NodeId, round_trip: Time, timeout: Time) -> String {
+    let round_trip_ms = round_trip.as_millis();
+    format!(
+        "the election timeout of {} ms is too short for the link to node {node}, where a round trip takes {round_trip_ms} ms. \
+         Elections allow for up to 1 s, but far nodes can count as slow or stale: start all nodes with --election-timeout-ms {}",
+        timeout.as_millis(),
+        (2 * round_trip_ms).next_multiple_of(100),
+    )
+}

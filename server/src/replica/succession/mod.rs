@@ -61,6 +61,8 @@ pub(crate) struct Survey {
     pub(crate) has_sustained_overload: bool,
     /// The nodes that have answered nothing that was sent after this node's vote. They may be storing their own.
     pub(crate) busy: NodeSet,
+    /// The nodes whose links are slow even without a load.
+    pub(crate) distant: NodeSet,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -245,18 +247,23 @@ impl Replica {
         self.responsive_members(now).map(|member| self.rank(now, member.node)).max().unwrap_or(Rank::Unable)
     }
 
-    /// How long a leader and its followers tolerate each other's silence. Full links drop packets, and TCP then pauses
-    /// for longer than an election timeout. No election cures that.
+    /// How long a leader and its followers tolerate each other's silence.
     pub(super) fn silence_timeout(&self) -> Time {
+        self.timeout_for_load() + self.round_trip_allowance()
+    }
+
+    /// Full links drop packets, and TCP then pauses for longer than an election timeout. No election cures that.
+    fn timeout_for_load(&self) -> Time {
         // A congested leader's report of its overload waits behind its entries.
         let is_overloaded = self.succession.survey.has_sustained_overload
             || self.leader.is_some_and(|leader| self.is_congested(leader));
         self.settings.election_timeout * if is_overloaded { HEAD_START_TIMEOUTS } else { 1 }
     }
 
+    /// Whether an election timer that has run out should begin again. It has included the round trip.
     pub(super) fn tolerates_leader_silence(&self, now: Time) -> bool {
         self.leader.is_some_and(|leader| !self.is_ignoring_leader(leader, self.hard_state.term))
-            && self.leader_heard_at.is_some_and(|heard_at| now < heard_at + self.silence_timeout())
+            && self.leader_heard_at.is_some_and(|heard_at| now < heard_at + self.timeout_for_load())
     }
 
     /// Whether this node leaves the election to one of a higher rank.

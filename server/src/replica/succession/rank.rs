@@ -48,13 +48,23 @@ impl Replica {
             if node == self.settings.node || self.succession.survey.reports.contains_key(&node) {
                 vitals.not_voting.remove(leader);
                 vitals.not_storing.remove(leader);
-                if needs_leader_copy && !self.vitals_of(now, leader).slow.contains(leader) {
+                if needs_leader_copy
+                    && !self.vitals_of(now, leader).slow.contains(leader)
+                    && !self.is_known_to_be_distant(node, leader)
+                {
                     vitals.slow.remove(leader);
                     vitals.ceiling = vitals.ceiling.min(Rank::Handicapped);
                 }
             }
         }
         rank(node, &vitals, is_leader, &self.voting)
+    }
+
+    /// Whether the link between two nodes is slow even without a load. Only its ends know that.
+    fn is_known_to_be_distant(&self, one: NodeId, other: NodeId) -> bool {
+        let is_measured =
+            |from, to| from == self.settings.node && self.succession.survey.distant.contains(to);
+        (is_measured(one, other) || is_measured(other, one)) && !is_on(Mutant::DistanceTakenForQueue)
     }
 
     /// The leader, if it is late.
