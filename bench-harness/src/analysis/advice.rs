@@ -113,7 +113,7 @@ pub(crate) enum Degraded {
 pub(crate) fn degraded(row: &AnswerRow, section: &[AnswerRow]) -> Degraded {
     let is_next_overloaded =
         |next: &AnswerRow| next.quorum == row.quorum + 1 && next.sustained == Some(false);
-    if row.quorum + row.nodes_down >= row.replicas {
+    if row.quorum + row.nodes_down >= row.replicas || row.follower_down_writes_stop == Some(true) {
         Degraded::Stop
     } else if row.quorum > 1 && section.iter().any(is_next_overloaded) {
         Degraded::Backlog

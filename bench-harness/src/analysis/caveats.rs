@@ -8,6 +8,9 @@ use crate::model::report::{Disk, Report};
 /// The machine was busy if other programs or its host took more than this fraction of its processor time.
 pub(super) const BUSY_SHARE: f64 = 0.1;
 
+/// Disks differ if the median sync of one takes more than this many times that of another.
+const UNEQUAL_SYNC_FACTOR: f64 = 1.5;
+
 pub(crate) enum Caveat<'a> {
     DebugBuild,
     /// The load on other stores was optimised less than that on Quorate.
@@ -18,6 +21,10 @@ pub(crate) enum Caveat<'a> {
     InMemory {
         nodes: Option<Vec<u8>>,
         file_system: String,
+    },
+    /// Stores were compared on disks that differ. These are the median syncs, node 1 first.
+    UnequalDisks {
+        syncs_us: Vec<u64>,
     },
     OtherPrograms {
         cpu_share: f64,
@@ -40,6 +47,7 @@ pub(crate) fn of(report: &Report, noise_max: usize) -> Vec<Caveat<'_>> {
     // A node that the harness did not start may have its data elsewhere.
     let disks = if report.plan.nodes_max() > 0 { report.environment.disks() } else { Vec::new() };
     let mut caveats: Vec<_> = of_build(report).into_iter().chain(in_memory(&disks)).collect();
+    caveats.extend(unequal_disks(report, &disks));
     caveats.extend(of_noise(&rows, &disks).into_iter().flatten().take(noise_max));
     let limits = report.plan.slo.iter().flat_map(|goal| &goal.0);
     let lacks_calls = |limit: &&Limit| rows.iter().any(|row| judged::lacks_calls(row, limit));
@@ -52,8 +60,7 @@ fn of_build(report: &Report) -> Option<Caveat<'_>> {
         return Some(Caveat::DebugBuild);
     }
     let opt_level = report.environment.opt_level.as_deref()?;
-    let has_other_stores = report.runs.iter().any(|run| !run.is_quorate());
-    (has_other_stores && opt_level != "3").then_some(Caveat::UnfairBuild { opt_level })
+    (has_other_stores(report) && opt_level != "3").then_some(Caveat::UnfairBuild { opt_level })
 }
 
 fn in_memory<'a>(disks: &[Disk]) -> Option<Caveat<'a>> {
@@ -61,6 +68,17 @@ fn in_memory<'a>(disks: &[Disk]) -> Option<Caveat<'a>> {
     let nodes: Vec<_> =
         (1..=u8::MAX).zip(disks).filter(|(_, disk)| disk.is_in_memory()).map(|(node, _)| node).collect();
     Some(Caveat::InMemory { nodes: (nodes.len() < disks.len()).then_some(nodes), file_system })
+}
+
+/// Some stores must wait for the disk of their leader and others need not, so a slow disk changes their ratios.
+fn unequal_disks<'a>(report: &Report, disks: &[Disk]) -> Option<Caveat<'a>> {
+    let syncs_us: Vec<_> = disks.iter().map(|disk| disk.fsync.p50_us).collect();
+    let differ = *syncs_us.iter().max()? as f64 > UNEQUAL_SYNC_FACTOR * *syncs_us.iter().min()? as f64;
+    (differ && has_other_stores(report)).then_some(Caveat::UnequalDisks { syncs_us })
+}
+
+fn has_other_stores(report: &Report) -> bool {
+    report.runs.iter().any(|run| !run.is_quorate())
 }
 
 /// The signs of a noisy machine, the most serious first.

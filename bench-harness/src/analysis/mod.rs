@@ -24,6 +24,7 @@ pub(crate) mod reads;
 pub(crate) mod receipts;
 pub(crate) mod rows;
 pub(crate) mod scale;
+pub(crate) mod stalls;
 pub(crate) mod stores;
 pub(crate) mod totals;
 pub(crate) mod troubles;

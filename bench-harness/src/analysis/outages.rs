@@ -1,6 +1,9 @@
 //! What each quorum buys: how its writes fare in each [`Outage`].
 
+use std::time::Duration;
+
 use super::rows::Row;
+use crate::model::distances::HOME;
 use crate::model::figures::{STOPPED, WRITE_P50};
 use crate::model::plan::{Case, Outage};
 use crate::model::report::Run;
@@ -47,12 +50,20 @@ impl<'r, 'a> Outages<'r, 'a> {
         STOPPED.of_runs(&self.leader_down?.runs).into_iter().reduce(f64::max)
     }
 
-    /// The median write under the new leader. It depends on which node was elected, so the worst run counts. None
-    /// unless each run shows it.
+    /// The median write under the worst node that can be elected, in the worst run. None unless each run shows it.
     pub(crate) fn leader_down_p50_us(&self) -> Option<f64> {
-        let mut of_runs = self.leader_down?.runs.iter().map(|run| p50_after_failover_us(run));
-        of_runs.try_fold(0.0, |worst, us| Some(us?.max(worst)))
+        let of_run =
+            |run: &&Run| Some(p50_after_failover_us(run)? + way_saved_by_election(run)?.as_micros() as f64);
+        self.leader_down?.runs.iter().map(of_run).try_fold(0.0, |worst, us| Some(us?.max(worst)))
     }
+}
+
+/// How much farther a write would have travelled if the worst node had been elected.
+fn way_saved_by_election(run: &Run) -> Option<Duration> {
+    let (case, elected) = (&run.case, run.leaders.last()?.node);
+    let travelled =
+        case.client_round_trip(elected) + case.quorum_round_trip(elected, case.quorum, &[HOME])?;
+    Some(case.longest_way_after_failover()?.saturating_sub(travelled))
 }
 
 /// The median write in the seconds that began after the longest stop. None if there is no such second.

@@ -240,7 +240,7 @@ mod tests {
     fn rows_are_named_after_what_tells_them_apart() {
         let mut report = whole();
         assert_eq!(names(&report), ["quorum 1", "quorum 2", "quorum 3"]);
-        report.runs[1].case.links.push(NodeLink { node: 2, link: "5ms".parse().unwrap() });
+        report.runs[1].case.links.push(NodeLink::new(2, "5ms".parse().unwrap()));
         assert_eq!(
             names(&report),
             ["quorum 1, no slow links", "quorum 3, no slow links", "quorum 2, link 2 = 5ms"],

@@ -27,7 +27,7 @@ pub(crate) fn compare<'a>(group: &'a Group<'_>) -> Vec<Comparison<'a>> {
     let of_proxy = compare_with(group, &PROXY, |system| *system == REDIS);
     let is_other = |system: &System| *system != System::Quorate && (*system != PROXY || of_proxy.is_none());
     let of_quorate = compare_with(group, &System::Quorate, is_other);
-    of_proxy.into_iter().chain(of_quorate).collect()
+    of_quorate.into_iter().chain(of_proxy).collect()
 }
 
 fn compare_with<'a>(

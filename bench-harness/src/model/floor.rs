@@ -13,11 +13,11 @@
 //! only those wake-ups of threads that are part of a round trip. It also ignores that nodes may share a
 //! disk, or have one that is slower than the others.
 
+use std::time::Duration;
+
 use quorate_protocol::Durability;
 use serde::{Deserialize, Serialize};
 
-use crate::model::plan::LinkSettings;
-use crate::model::plan::NodeLink;
 use crate::model::report::Environment;
 
 /// The times from which the lowest possible latency of a write is computed, in microseconds. Round trips and
@@ -84,6 +84,13 @@ impl LatencyFloor {
         Some(Self::sum(parts))
     }
 
+    /// Adds the emulated round trip between the clients and the leader.
+    pub(crate) fn with_client_round_trip(self, time: Duration) -> Self {
+        let added = ("added delay of the client's link, both ways", time.as_micros() as u64);
+        let others = self.parts.iter().map(|part| (part.name.as_str(), part.us));
+        Self::sum([added].into_iter().chain(others).collect())
+    }
+
     fn sum(parts: Vec<(&str, u64)>) -> Self {
         let latency_us = parts.iter().fold(0, |sum: u64, (_, us)| sum.saturating_add(*us));
         let parts = parts.into_iter().filter(|(_, us)| *us > 0);
@@ -102,19 +109,6 @@ impl LatencyFloor {
 pub(crate) fn nth_smallest(numbers: &mut [u64], n: usize) -> Option<u64> {
     let index = n.checked_sub(1).filter(|index| *index < numbers.len())?;
     Some(*numbers.select_nth_unstable(index).1)
-}
-
-/// The planned delay and rate between two nodes. Each entry of `links` covers all links of one node. If both
-/// nodes have an entry, the one that is later in `links` applies.
-pub(crate) fn link_between(links: &[NodeLink], one: u8, other: u8) -> LinkSettings {
-    let last = links.iter().rfind(|link| [one, other].contains(&link.node));
-    last.map_or_else(LinkSettings::default, |link| link.link)
-}
-
-/// The planned delay of each follower's link to the leader, one way, in microseconds.
-pub(crate) fn follower_delays_us(links: &[NodeLink], leader: u8, replicas: u8) -> Vec<u64> {
-    let followers = (1..=replicas).filter(|node| *node != leader);
-    followers.map(|node| link_between(links, leader, node).delay.as_micros() as u64).collect()
 }
 
 #[cfg(test)]
@@ -172,11 +166,11 @@ mod tests {
     }
 
     #[test]
-    fn a_link_between_two_slowed_nodes_has_the_later_delay() {
-        let links: [NodeLink; 2] = ["2=5ms", "3=40ms"].map(|link| link.parse().unwrap());
-        assert_eq!(follower_delays_us(&links, 1, 3), [5_000, 40_000]);
-        assert_eq!(follower_delays_us(&links, 2, 4), [5_000, 40_000, 5_000]);
-        assert_eq!(follower_delays_us(&[], 1, 3), [0, 0]);
+    fn a_distant_client_adds_its_round_trip() {
+        let near = floor(1, Durability::Fsync, &[0, 0]).unwrap();
+        let far = near.clone().with_client_round_trip(Duration::from_millis(10));
+        assert_eq!((far.latency_us, parts_us(&far)), (10_170, vec![10_000, 50, 120]));
+        assert_eq!(near.clone().with_client_round_trip(Duration::ZERO), near);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! What is to be measured, and what was found: plans, reports, their figures, and statistics.
 
+pub(crate) mod distances;
 pub mod failure;
 pub mod figures;
 pub mod floor;

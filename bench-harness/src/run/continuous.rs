@@ -43,7 +43,7 @@ impl Stage {
         // The backlog of an earlier load drains faster without the emulated limits.
         self.undo_faults()?;
         self.settle(case, context).await?;
-        self.system.limit(case.capacity)?;
+        self.system.limit(Some(case))?;
         self.system.cluster().map_or(Ok(()), |cluster| self.faults.set_up(case, cluster))?;
         let journal = || Journal::new(case, Instant::now());
         let mut notes = Notes::new(journal());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 
-use crate::model::floor::link_between;
+use crate::model::distances::link_between;
 use crate::model::plan::{Action, Case, Fault, FaultTarget, LinkSettings, NodeLink, Trigger};
 use crate::systems::quorate::cluster::Cluster;
 use crate::systems::quorate::proxy::Proxy;

@@ -66,6 +66,11 @@ impl DataDirs {
         &self.paths
     }
 
+    /// Whether the nodes do not all share one directory, so that their disks may differ.
+    pub(crate) fn are_several(&self) -> bool {
+        self.paths.iter().any(|path| path != self.first())
+    }
+
     /// The directory of node 1. It also takes what is no node's data, such as logs and certificates.
     pub fn first(&self) -> &Path {
         &self.paths[0]

@@ -23,7 +23,7 @@ use quorate_client::NodeStatus;
 use quorate_client::load::{Control, Record};
 
 use crate::model::failure::Failure;
-use crate::model::plan::{Capacity, Case, Load, Plan, System};
+use crate::model::plan::{Case, Load, Plan, System};
 use crate::model::report::{Copies, Environment, Run, Verified};
 use access::Access;
 use directories::DataDirs;
@@ -78,8 +78,8 @@ pub trait RunningSystem {
         None
     }
 
-    /// Gives each node the emulated capacity of its case, or lifts it.
-    fn limit(&self, _capacity: Option<Capacity>) -> anyhow::Result<()> {
+    /// Gives the links of the clients the emulated capacity and delays of a case, or lifts them.
+    fn limit(&self, _case: Option<&Case>) -> anyhow::Result<()> {
         Ok(())
     }
 

@@ -8,22 +8,52 @@ use super::troubles::waited;
 use crate::analysis::advice::{self, AtRisk, Degraded, Pitfall, Verdict};
 use crate::analysis::answer::{self, AnswerRow, Group, Stop};
 use crate::analysis::question::Question;
+use crate::analysis::stalls::Stall;
 use crate::model::report::{PeerDescription, Report};
 use crate::model::statistics::Spread;
-use crate::model::units::{counted, listed, shown_us, us, without_writes};
+use crate::model::units::{counted, listed, named_nodes, shown_us, us, without_writes};
 
-/// Recommends a quorum.
+/// Recommends a quorum, and says if it did not survive a failure that it should.
 pub(super) fn choice(report: &Report) -> Paragraph {
+    let sizes: BTreeSet<_> =
+        advice::recommended(report).iter().map(|row| (row.replicas, row.quorum)).collect();
+    let stalls = sizes.into_iter().filter_map(|(replicas, quorum)| Stall::longest(report, replicas, quorum));
+    recommendation(report).into_iter().chain(stalls.flat_map(|stall| stalled(&stall))).collect()
+}
+
+/// What was measured, and its cause.
+fn stalled(stall: &Stall<'_>) -> [String; 2] {
+    let Stall { case, failed, seconds } = stall;
+    let place = if case.place.is_empty() { String::new() } else { format!(" with {}", case.place) };
+    let measured = format!(
+        "At n = {}{place}, no write succeeded for {} after {} had failed.",
+        case.quorum,
+        without_writes(*seconds),
+        named_nodes(failed)
+    );
+    let cause = match stall.round_trip_beyond_timeout() {
+        Some(time) => format!(
+            "The others need a round trip of {}, so raise the nodes' --election-timeout-ms above that.",
+            us(Some(time.as_micros() as f64))
+        ),
+        None => "No emulated delay explains that: measure longer, on an idle machine.".to_owned(),
+    };
+    [measured, cause]
+}
+
+fn recommendation(report: &Report) -> Paragraph {
     let rows = answer::rows(report);
     if let Some(best) = advice::safest(report, &rows) {
         let name = format!("n = {} of {}", best.quorum, best.replicas);
         return match best.node_losses {
-            0 if best.replicas == 1 => vec![format!("One replica leaves no choice: {}.", survives(best))],
+            0 if best.replicas == 1 => {
+                vec![format!("One replica leaves no choice: {}.", survives(best, report))]
+            }
             0 => vec![
                 "At each of these quorums, one failed node can stop writes.".to_owned(),
-                format!("At {name}, {}.", survives(best)),
+                format!("At {name}, {}.", survives(best, report)),
             ],
-            _ => vec![format!("Use {name}: {}.", survives(best))],
+            _ => vec![format!("Use {name}: {}.", survives(best, report))],
         };
     }
     let verdicts = advice::verdicts(report, &rows);
@@ -111,7 +141,11 @@ pub(super) fn survivals(report: &Report) -> Vec<String> {
     rows.dedup_by_key(|row| size(row));
     let sentence = |row: &AnswerRow| {
         let of = if has_one_size { String::new() } else { format!(" of {}", row.replicas) };
-        format!("At n = {}{of}, {}.{}", row.quorum, survives(row), failover(row).unwrap_or_default())
+        let failover = match Stall::longest(report, row.replicas, row.quorum) {
+            Some(stall) => format!(" {}", stalled(&stall).join(" ")),
+            None => failover(row).unwrap_or_default(),
+        };
+        format!("At n = {}{of}, {}.{failover}", row.quorum, survives(row, report))
     };
     rows.iter().map(sentence).collect()
 }
@@ -157,10 +191,13 @@ fn failover(row: &AnswerRow) -> Option<String> {
     (row.node_losses > 0 && !stops.is_empty()).then(|| format!(" {place} writes go on {}.", listed(&stops)))
 }
 
-fn survives(row: &AnswerRow) -> String {
+fn survives(row: &AnswerRow, report: &Report) -> String {
     let writes = match row.node_losses {
         0 if row.quorum == row.replicas => "stop while any node is down".to_owned(),
         0 => "stop while the leader is down or silent".to_owned(),
+        _ if Stall::longest(report, row.replicas, row.quorum).is_some() => {
+            "can stop when a node fails".to_owned()
+        }
         nodes if nodes <= row.nodes_down => "can stop if one more node fails".to_owned(),
         nodes if row.nodes_down > 0 => {
             format!("go on with {} down", counted((nodes - row.nodes_down).into(), "more node"))

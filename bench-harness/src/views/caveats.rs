@@ -2,7 +2,7 @@
 
 use crate::analysis::caveats::{self, Caveat};
 use crate::model::report::Report;
-use crate::model::units::{named_nodes, percent};
+use crate::model::units::{listed, named_nodes, percent, show_us};
 
 /// The caveats of a report, with at most `noise_max` of those that a quiet machine would remove.
 pub(super) fn caveats(report: &Report, noise_max: usize) -> Vec<String> {
@@ -25,6 +25,10 @@ fn describe(caveat: Caveat<'_>) -> String {
                 "{data} was in memory ({file_system}), where a sync costs nothing: choose a --data-dir on a disk."
             )
         }
+        Caveat::UnequalDisks { syncs_us } => format!(
+            "The disks differ, with {} per sync. That affects each store in its own way: compare them on equal disks.",
+            listed(&Vec::from_iter(syncs_us.into_iter().map(show_us)))
+        ),
         Caveat::OtherPrograms { cpu_share } => format!(
             "Other programs used up to {} % of the CPU time: stop them, and measure again.",
             percent(cpu_share)

@@ -1,6 +1,9 @@
 //! On which machine a report was measured, and how to repeat it.
 
 use super::document::{Block, Document};
+use crate::model::distances::link_between;
+use crate::model::grouping::group_by;
+use crate::model::plan::{Case, LinkSettings, System};
 use crate::model::report::{Disk, Report};
 use crate::model::units::{counted, format_duration, show_bytes, show_us};
 
@@ -8,6 +11,31 @@ pub(super) fn write(document: &mut Document, report: &Report) {
     document.add(Block::Heading("Machine and plan".to_owned()));
     write_environment(document, report);
     write_plan(document, report);
+    write_distances(document, report);
+}
+
+/// Adds a table of the delays that were used, for each set of emulated links.
+fn write_distances(document: &mut Document, report: &Report) {
+    // The replication models have clients in every site, and their caption names the delays.
+    let has_links =
+        |case: &&Case| !case.links.is_empty() && !matches!(case.system, System::ReplicationModel(_));
+    let cases = report.plan.cases.iter().filter(has_links);
+    for cases in group_by(cases, |one, other| (one.replicas, &one.links) == (other.replicas, &other.links)) {
+        let Case { replicas, links, place, .. } = cases[0];
+        let names = Vec::from_iter((1..=*replicas).map(|node| format!("node {node}")));
+        let line = |name: &str, link_to: &dyn Fn(u8) -> LinkSettings| {
+            [name.to_owned()].into_iter().chain((1..=*replicas).map(|to| link_to(to).to_string())).collect()
+        };
+        let client_links = cases[0].client_links();
+        let of_clients = line("clients", &|to| client_links.get(&to).copied().unwrap_or_default());
+        let of_nodes = (1..).zip(&names).map(|(from, name)| {
+            line(name, &|to| if to == from { LinkSettings::default() } else { link_between(links, from, to) })
+        });
+        let header = Vec::from_iter([""].into_iter().chain(names.iter().map(String::as_str)));
+        let place = if place.is_empty() { String::new() } else { format!(" with {place}") };
+        let lines = [of_clients].into_iter().chain(of_nodes).collect();
+        document.sections(&format!("Emulated links{place}, each way"), &header, vec![(String::new(), lines)]);
+    }
 }
 
 fn write_environment(document: &mut Document, report: &Report) {

@@ -342,7 +342,7 @@ mod tests {
     fn commas_in_a_field_are_quoted() {
         let mut report = report();
         report.runs = vec![run(2)];
-        report.runs[0].case.links = vec![NodeLink { node: 2, link: "5ms±1ms,10MB/s".parse().unwrap() }];
+        report.runs[0].case.links = vec![NodeLink::new(2, "5ms±1ms,10MB/s".parse().unwrap())];
         let text = runs(&report);
         assert!(text.contains("\"link 2 = 5ms±1ms,10MB/s\""), "{text}");
         assert_eq!(field(&read(&text), 1, "links"), "link 2 = 5ms±1ms,10MB/s");

@@ -1,6 +1,7 @@
 //! The title and the answer of each kind of report.
 
 use super::document::Paragraph;
+use super::remarks::times;
 use super::{advice, builds, faults, models, reads, scale, spread, troubles, versus};
 use crate::analysis::answer::{self, Group, Line};
 use crate::analysis::models::columns;
@@ -198,7 +199,7 @@ fn compare_stores(group: &Group<'_>) -> Option<Paragraph> {
             } else {
                 String::new()
             };
-            format!("{of_medians:.2} × that of {store}{range}")
+            format!("{} that of {store}{range}", times(*of_medians))
         });
         let subject = if comparison.is_of_proxy { "The Redis proxy" } else { "Quorate" };
         let figure = match (comparison.is_of_throughput, group.lines[0].row.case.load.is_mostly_reads()) {

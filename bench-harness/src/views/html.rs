@@ -39,9 +39,18 @@ impl<T: Display> Display for Escaped<T> {
 
 /// Keeps numbers and their units on one line by means of non-breaking spaces.
 fn with_non_breaking_spaces(text: &str) -> String {
-    [" µs", " ms", " %", " s ", " →", " ±", "± "]
+    let text = [" µs", " ms", " %", " →", " ±", "± "]
         .iter()
-        .fold(text.to_owned(), |text, unit| text.replace(unit, &unit.replacen(' ', "\u{a0}", 1)))
+        .fold(text.to_owned(), |text, unit| text.replace(unit, &unit.replacen(' ', "\u{a0}", 1)));
+    let mut joined = String::with_capacity(text.len());
+    for (position, word) in text.split(' ').enumerate() {
+        let is_seconds = word.strip_prefix('s').is_some_and(|rest| !rest.starts_with(char::is_alphanumeric));
+        if position > 0 {
+            joined.push(if is_seconds { '\u{a0}' } else { ' ' });
+        }
+        joined += word;
+    }
+    joined
 }
 
 /// Writes a document as a page.
@@ -117,10 +126,28 @@ fn table(table: &Table) -> String {
                 &format!("<tr><th colspan=\"{columns}\" scope=\"rowgroup\">{}</th></tr>\n", Escaped(title));
         }
         for line in lines {
-            let cells: String = line[1..].iter().map(|text| format!("<td>{}</td>", Escaped(text))).collect();
+            let cell = |text: &String| format!("<td>{}</td>", Escaped(with_non_breaking_spaces(text)));
+            let cells: String = line[1..].iter().map(cell).collect();
             html += &format!("<tr><th scope=\"row\">{}</th>{cells}</tr>\n", Escaped(&line[0]));
         }
         html += "</tbody>\n";
     }
     html + "</table></div>\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cell_breaks_between_words_but_not_before_a_unit() {
+        let mut document = Document::default();
+        document.table(
+            "",
+            ["", "a", "b"],
+            [["n = 2", "1.20 s, then 2.10 ms", "writes stop for 3 s"].map(str::to_owned)],
+        );
+        let html = blocks(&document).replace('\u{a0}', "~");
+        assert!(html.contains("<td>1.20~s, then 2.10~ms</td><td>writes stop for 3~s</td>"), "{html}");
+    }
 }

@@ -4,7 +4,7 @@ use super::document::Document;
 use super::remarks;
 use super::spread::Detail;
 use crate::analysis::models::{ALL, CONNECTED, Column, Need, suitable};
-use crate::model::floor::link_between;
+use crate::model::distances::link_between;
 use crate::model::plan::{Case, ReplicationModel};
 use crate::model::report::{Percentile, Report};
 use crate::model::shown::Shown;

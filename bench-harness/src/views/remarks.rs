@@ -27,7 +27,7 @@ pub(super) fn alarms(report: &Report) -> Vec<String> {
 
 /// Formats a ratio, such as `1.50 ×`.
 pub(super) fn times(ratio: f64) -> String {
-    format!("{ratio:.2} ×")
+    format!("{} ×", super::spread::ratio(ratio))
 }
 
 /// Where and when a report was measured.

@@ -46,13 +46,30 @@ impl Detail {
 
 /// A range of ratios.
 pub(super) fn range(range: [f64; 2]) -> String {
-    range.map(three_digits).join("–")
+    range.map(ratio).join("–")
+}
+
+/// A ratio with three digits. A small one gets as many decimals as it needs for two.
+pub(super) fn ratio(ratio: f64) -> String {
+    if ratio <= 0.0 || ratio >= 0.1 {
+        return three_digits(ratio);
+    }
+    let decimals = 1 + (-ratio.log10()).ceil() as usize;
+    format!("{ratio:.decimals$}")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::model::units::shown_us;
+
+    #[test]
+    fn a_small_ratio_keeps_two_digits() {
+        assert_eq!(
+            [69.71, 1.5, 0.1, 0.099, 0.000_312, 0.0].map(ratio),
+            ["69.7", "1.50", "0.10", "0.099", "0.00031", "0.00"]
+        );
+    }
 
     #[test]
     fn both_ends_of_a_range_have_the_unit_of_the_median_or_their_own() {

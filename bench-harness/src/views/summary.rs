@@ -16,7 +16,7 @@ use crate::analysis::names::common_settings;
 use crate::analysis::question::Question;
 use crate::analysis::scale::lines;
 use crate::analysis::versus::sections;
-use crate::model::floor::link_between;
+use crate::model::distances::link_between;
 use crate::model::plan::{Case, Fault, NodeLink};
 use crate::model::report::Report;
 use crate::model::statistics::median;
@@ -138,7 +138,7 @@ pub(super) fn caption(report: &Report, groups: &[Group<'_>]) -> Vec<String> {
 pub(super) fn title(group: &Group<'_>) -> String {
     let Case { replicas, links, slow_disks, place, .. } = group.lines[0].row.case;
     let mut delays: Vec<String> = Vec::new();
-    for NodeLink { node, link } in links {
+    for NodeLink { node, link, .. } in links {
         let is_one_of_few = links.len() + 1 < usize::from(*replicas);
         let delay = if is_one_of_few { format!("{link} to node {node}") } else { link.to_string() };
         if !delays.contains(&delay) {

@@ -6,7 +6,7 @@ use super::terminal::WIDTH;
 use super::*;
 use crate::model::plan::{Arrivals, PeerKind, Spacing, System};
 use crate::model::report::sample::{
-    in_rotation, large, report, run, run_with_a_backlog, run_with_a_kill, whole,
+    environment_with_disks, in_rotation, large, report, run, run_with_a_backlog, run_with_a_kill, whole,
 };
 use crate::model::report::{Distribution, Follower, Run, Verified};
 
@@ -199,7 +199,26 @@ fn the_proxy_is_compared_with_redis_and_not_with_quorate() {
         run.writes.per_second = per_second;
     }
     let text = headline::sentence(&of_runs(runs));
-    assert!(text.starts_with("The Redis proxy's throughput is 1.50 × that of redis."), "{text}");
+    let expected =
+        "Quorate's throughput is 2.00 × that of redis. The Redis proxy's throughput is 1.50 × that of redis.";
+    assert_eq!(text, expected, "the first sentence is the title of the page");
+}
+
+#[test]
+fn a_comparison_of_stores_says_if_their_disks_differ() {
+    let says_so = |system, first_sync_us| {
+        let mut other = run(2);
+        other.case.system = system;
+        let mut report = of_runs(vec![run(2), other]);
+        report.environment = environment_with_disks(&[("ext4", first_sync_us), ("ext4", 200), ("ext4", 200)]);
+        words(&report)
+            .contains(&format!("The disks differ, with {first_sync_us} µs, 200 µs and 200 µs per sync"))
+    };
+    let redis = || System::Peer(PeerKind::Redis);
+    assert_eq!(
+        [says_so(redis(), 301), says_so(redis(), 300), says_so(System::Quorate, 301)],
+        [true, false, false]
+    );
 }
 
 #[test]

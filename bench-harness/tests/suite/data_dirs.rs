@@ -159,6 +159,17 @@ fn each_node_of_each_system_keeps_its_data_in_its_own_directory() {
 
 #[test]
 #[ignore = "slow: measures real nodes"]
+fn quorate_leads_from_the_first_disk_as_other_stores_do() {
+    let disks = Disks::new(3);
+    let arguments = "--clients 1 --duration 100ms --warmup 0s --timeout 60s --repeats 4 --output out";
+    let output = disks.harness(arguments).output().unwrap();
+    assert!(output.status.success(), "{}", said(&output));
+    let runs = saved(disks.directory.path()).runs;
+    assert_eq!(Vec::from_iter(runs.iter().map(|run| run.leader().unwrap().node)), [1; 4]);
+}
+
+#[test]
+#[ignore = "slow: measures real nodes"]
 fn a_smaller_cluster_takes_the_first_directories() {
     let data = Disks::new(3).data_while_measuring(&format!("--replicas 2,3 --in-order {ENDLESS}"));
     assert_eq!(data, ["node-1", "node-2", ""]);

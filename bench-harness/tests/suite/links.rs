@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{PROGRAM, WAIT_MAX, wait_for};
+use crate::support::{PROGRAM, WAIT_MAX, harness, said, saved, side_by_side, wait_for};
 use bench_harness::model::plan::LinkSettings;
 use bench_harness::model::report::Report;
 use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
@@ -251,6 +251,23 @@ fn a_slow_disk_stays_slow_over_a_restart_until_that_is_taken_back() {
     assert!(elapsed >= DELAY, "{elapsed:?}");
     cluster.slow_sync(LEADER, Duration::ZERO).unwrap();
     wait_for("a sync that is not slowed", || (time_write(&client).1 < DELAY).then_some(()));
+}
+
+#[test]
+#[ignore = "slow: measures real nodes"]
+fn a_write_includes_the_way_from_node_1_to_the_leader() {
+    // At n = 1 a write waits for no other node.
+    side_by_side([(1, false), (2, true)], |(leader, is_far)| {
+        let directory = tempfile::tempdir().unwrap();
+        let arguments = format!(
+            "--replicas 2 --quorum 1 --leader {leader} --link 2=200ms --clients 1 --duration 1s --warmup 0s --timeout 60s"
+        );
+        let output = harness(directory.path(), &arguments).output().unwrap();
+        assert!(output.status.success(), "{}", said(&output));
+        let run = saved(directory.path()).runs.remove(0);
+        assert_eq!(run.writes.latency_us.min >= 399_000.0, is_far, "{:?}", run.writes.latency_us.min);
+        assert_eq!(run.floor.unwrap().latency_us >= 400_000, is_far);
+    });
 }
 
 /// The quorums in the order of their latency, the quickest first.

@@ -209,12 +209,12 @@ fn reports_that_read_from_two_places_are_compared_unless_one_has_a_list() {
     assert!(comparison.only_after[0].contains("from followers"), "{comparison:?}");
 }
 
-/// Node 3 learns of each write 200 ms late, and the only key is written about 50 times a second.
+/// Node 3 learns of each write 200 ms late, as a fault delays no client, and the only key is written about 50 times a second.
 #[test]
 #[ignore = "slow: measures real nodes"]
-fn reads_at_a_far_follower_are_stale_unless_they_are_linearizable() {
+fn reads_at_a_lagging_follower_are_stale_unless_they_are_linearizable() {
     let directory = tempfile::tempdir().unwrap();
-    let arguments = "--leader 1 --link 3=200ms --reads 75% --rate 200 --keys 1 --clients 4 --duration 2s --warmup 0s \
+    let arguments = "--leader 1 --fault 0s_link_3_200ms --reads 75% --rate 200 --keys 1 --clients 4 --duration 2s --warmup 0s \
                      --timeout 60s --read-from leader,spread,followers";
     let output = harness(directory.path(), arguments).output().unwrap();
     assert!(output.status.success(), "{}", text(&output.stderr));

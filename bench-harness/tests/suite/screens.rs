@@ -156,7 +156,7 @@ fn leader_disk_loss() -> Report {
 #[test]
 fn quorums_ends_with_the_same_table_of_failures_as_the_page() {
     let report = outages();
-    let page = page(&report);
+    let page = page(&report).replace('\u{a0}', " ");
     for name in ["n = 1", "n = 2", "n = 3"] {
         let row = failures(&report, name);
         assert!(row.iter().all(|cell| page.contains(&format!(">{cell}<"))), "{row:?}");
@@ -168,10 +168,10 @@ fn quorums_ends_with_the_same_table_of_failures_as_the_page() {
 #[test]
 fn a_failover_shows_its_pause_and_the_latency_that_lasts() {
     let mut report = stored("outages");
-    assert_eq!(failures(&report, "n = 2")[1], "653 ms, then 72.2 ms");
-    assert_eq!(column(&report, "leader_down_p50_us"), ["", "72191", ""]);
+    assert_eq!(failures(&report, "n = 2")[1], "653 ms, then 142 ms");
+    assert_eq!(column(&report, "leader_down_p50_us"), ["", "142191", ""]);
     failover(&mut report).seconds[1].p50_us = 300_000;
-    assert_eq!(failures(&report, "n = 2")[1], "653 ms, then 72.2 ms", "a backlog does not last");
+    assert_eq!(failures(&report, "n = 2")[1], "653 ms, then 142 ms", "a backlog does not last");
     failover(&mut report).stops.as_mut().unwrap()[0].duration_s = 4.5;
     assert_eq!(failures(&report, "n = 2")[1], "pause of 4.50 s", "no whole second followed");
 }
@@ -182,7 +182,82 @@ fn the_latency_after_a_failover_is_that_of_the_worst_run() {
     let mut near = failover(&mut report).clone();
     near.seconds.iter_mut().for_each(|second| second.p50_us = 11_000);
     report.runs.extend([2, 3].map(|repeat| Run { repeat, ..near.clone() }));
-    assert_eq!(failures(&report, "n = 2")[1], "653 ms, then 72.2 ms");
+    assert_eq!(failures(&report, "n = 2")[1], "653 ms, then 142 ms");
+}
+
+/// Gives all cases these delays, as a plan of this release has them.
+fn with_delays(mut report: Report, delays: [&str; 2]) -> Report {
+    let links =
+        Vec::from_iter((2..).zip(delays).map(|(node, delay)| format!("{node}={delay}").parse().unwrap()));
+    let cases = report.plan.cases.iter_mut().chain(report.runs.iter_mut().map(|run| &mut run.case));
+    cases.for_each(|case| case.links.clone_from(&links));
+    report
+}
+
+#[test]
+fn the_latency_after_a_failover_is_that_under_the_worst_node_whichever_is_elected() {
+    for (delays, elected, measured_us) in [
+        (["5ms", "35ms"], 2, 83_000),
+        (["5ms", "35ms"], 3, 143_000),
+        (["35ms", "5ms"], 2, 143_000),
+        (["35ms", "5ms"], 3, 83_000),
+    ] {
+        let mut report = with_delays(stored("outages"), delays);
+        let run = failover(&mut report);
+        run.leaders.last_mut().unwrap().node = elected;
+        run.seconds.iter_mut().for_each(|second| second.p50_us = measured_us);
+        assert_eq!(failures(&report, "n = 2")[1], "653 ms, then 143 ms", "{delays:?}, node {elected}");
+    }
+}
+
+#[test]
+fn a_report_shows_the_delays_with_which_it_was_measured() {
+    let delays = |report: &Report| {
+        let text = words(report, true);
+        let table = text.split_once("Emulated links").expect(&text).1;
+        ["clients", "node 2"].map(|name| cells(table, name)[1..].join(" "))
+    };
+    assert_eq!(delays(&stored("links")), ["0s 0s 0s", "60ms 0s 20ms"]);
+    assert_eq!(delays(&with_delays(stored("links"), ["60ms", "20ms"])), ["0s 60ms 20ms", "60ms 0s 60ms"]);
+    assert!(!words(&stored("single"), true).contains("Emulated links"));
+}
+
+const PROMISE: &str = "writes go on when any node fails";
+
+/// The outages, with no write after the failure of this one at n = 2.
+fn stalled(outage: Outage, far: &str) -> Report {
+    let mut report = with_delays(stored("outages"), ["5ms", far]);
+    let is_it = |run: &&mut Run| run.case.outage == Some(outage) && run.case.quorum == 2;
+    let run = report.runs.iter_mut().find(is_it).unwrap();
+    run.effects[0].without_writes_s = None;
+    run.stops = Some(vec![Stop { t_s: 0.1, duration_s: 4.9, ended: false }]);
+    report
+}
+
+#[test]
+fn the_advice_promises_no_failover_that_has_failed_and_names_the_cause() {
+    let timeout = "round trip of 1.20 s, so raise the nodes' --election-timeout-ms";
+    for (outage, node, far, cause) in [
+        (Outage::LeaderDown, 1, "600ms", timeout),
+        (Outage::FollowerDown, 2, "600ms", timeout),
+        (Outage::LeaderDown, 1, "149ms", "No emulated delay explains that"),
+    ] {
+        let report = stalled(outage, far);
+        let measured = format!("no write succeeded for 4.90 s after node {node} had failed");
+        let page = page(&report).replace('\u{a0}', " ").replace("&#39;", "'");
+        for text in [words(&report, false), words(&report, true), report_json(&report), page] {
+            assert!(!text.contains(PROMISE) && text.contains(&measured) && text.contains(cause), "{text}");
+        }
+    }
+}
+
+#[test]
+fn writes_that_stop_as_they_may_leave_the_promise_alone() {
+    // In both, writes also stop at n = 1 and n = 3.
+    for report in [stored("outages"), stalled(Outage::LeaderDiskLost, "600ms")] {
+        let text = words(&report, true);
+        assert!(text.contains(PROMISE) && !text.contains("no write succeeded for"), "{text}");
+    }
 }
 
 #[test]
@@ -192,7 +267,7 @@ fn quick_reads_do_not_hide_the_latency_of_writes_after_a_failover() {
     run.case.load.reads = 0.9;
     run.seconds.iter_mut().for_each(|second| second.p50_us = 300);
     run.writes.latency_us.p50 = 73_000.0;
-    assert_eq!(failures(&report, "n = 2")[1], "653 ms, then 73.0 ms");
+    assert_eq!(failures(&report, "n = 2")[1], "653 ms, then 143 ms");
 }
 
 #[test]
@@ -418,7 +493,7 @@ fn the_greatest_lag_includes_the_time_before_an_election_and_is_in_the_title() {
     let mut report = stored("catch-up");
     report.runs[0].sampled_lag_max_us = Some(5_730_000);
     let page = page(&report);
-    assert!(page.split_once("</title>").unwrap().0.contains("max lag 5.73 s"));
+    assert!(page.split_once("</title>").unwrap().0.contains("max lag 5.73\u{a0}s"));
 }
 
 #[test]

@@ -60,6 +60,8 @@ fn identity(case: &Case) -> Case {
     same.load.deadline = Duration::ZERO;
     (same.probes_per_second, same.checkpoint_mib) = (0, None);
     same.leadership = LeaderSettings::default();
+    // The same command must give the same case in every release.
+    same.links.iter_mut().for_each(|link| link.is_site = true);
     if let System::Connected(servers) = &mut same.system {
         servers.clear();
     }

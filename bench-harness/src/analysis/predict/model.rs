@@ -10,7 +10,8 @@ use serde::Serialize;
 
 use super::costs::{Costs, Times};
 use super::failures::Failures;
-use crate::model::floor::{link_between, nth_smallest};
+use crate::model::distances::link_between;
+use crate::model::floor::nth_smallest;
 use crate::model::plan::LinkSettings;
 use crate::model::plan::NodeLink;
 

@@ -97,7 +97,7 @@ pub struct Measure {
     pub tls: Tls,
 
     /// Delay and rate of the links to and from a node, each way, such as 2=5ms±1ms,10MB/s; give it once for
-    /// each node
+    /// each node. Between two such nodes the slower link counts. The clients are beside node 1
     #[arg(long, value_name = "NODE=LINK", help_heading = "Cluster")]
     pub link: Vec<NodeLink>,
 

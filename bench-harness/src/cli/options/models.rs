@@ -25,7 +25,7 @@ the leader, is cut off.";
 #[command(after_long_help = HELP)]
 #[command(mut_args = usual(&["link", "clock-skew", "keys", "rate", "duration", "cut", "output"]))]
 pub struct Models {
-    /// The delay between a site and the others, each way; between two such sites the later option counts
+    /// The delay between a site and the others, each way; between two such sites the longer one counts
     #[arg(long, value_name = "SITE=LINK", default_values = ["2=20ms", "3=40ms"], help_heading = "Cluster")]
     pub link: Vec<NodeLink>,
 

@@ -26,9 +26,7 @@ impl LoadOptions {
         if !case.has_bandwidth() {
             let unnamed =
                 (2..=case.replicas).filter(|node| case.links.iter().all(|node_link| node_link.node != *node));
-            let unnamed: Vec<_> =
-                unnamed.map(|node| NodeLink { node, link: LinkSettings::default() }).collect();
-            // Between two nodes the later link counts, so the user's delays stay.
+            let unnamed: Vec<_> = unnamed.map(|node| NodeLink::new(node, LinkSettings::default())).collect();
             case.links.splice(..0, unnamed);
             case.links
                 .iter_mut()

@@ -123,7 +123,7 @@ impl Predict {
     /// Checks the options `--link`. Each must name a node of the largest cluster. Smaller clusters ignore the
     /// links of nodes that they do not have.
     fn check_links(&self, replicas_max: u8) -> Result<(), String> {
-        for (position, NodeLink { node, link }) in self.link.iter().enumerate() {
+        for (position, NodeLink { node, link, .. }) in self.link.iter().enumerate() {
             let wrong = |reason: String| Err(format!("--link {node}={link}: {reason}"));
             if !(1..=replicas_max).contains(node) {
                 return wrong(format!("there is no node {node}, choose from 1 to {replicas_max}"));

@@ -14,8 +14,9 @@ use super::{OutputOptions, Quorum};
 use crate::model::failure::Failure;
 use crate::model::figures::Limit;
 use crate::model::plan::{
-    Action, Arrivals, CAN_RESTORE, Case, Distribution, Fault, FaultTarget, Load, NodeLink, Outage, Plan,
-    ReadFrom, Rotation, Scenario, Spacing, System, Topology, ValueBytes, Volume, durability_text,
+    Action, Arrivals, CAN_RESTORE, Case, Distribution, ELECTIONS_MAX, Fault, FaultTarget, Load, NodeLink,
+    Outage, Plan, ReadFrom, Rotation, Scenario, Spacing, System, Topology, ValueBytes, Volume,
+    durability_text,
 };
 use crate::model::slo::Slo;
 use crate::model::units::{parse_bytes, parse_count, parse_duration, parse_number, parse_percent};
@@ -48,7 +49,7 @@ const CONNECTED_CLIENTS: u32 = 4;
 /// load, the backlog grows in the harness, and not in front of its other clients.
 const CONNECTED_IN_FLIGHT_S: f64 = 0.5;
 
-/// Length of a run in which a leader is killed. An election and a restart must both fit into it.
+/// Length of a run in which a leader is killed, without emulated delays. An election and a restart must both fit into it.
 const KILL_DURATION: Duration = Duration::from_secs(2);
 
 /// Length of a run in which a leader falls silent, and when it does. It stays so, in case no other takes over.
@@ -164,13 +165,16 @@ Without it, topologies are emulated on this machine:
   regions    the followers are 5 and 35 ms away, each way
   slow-disk  each sync of one follower takes 10 ms longer
 
+Node 1 leads, and the clients stay beside it. Two followers are as far apart as the farther one is from node 1.
+
 In each topology, each quorum gets a run at --rate for latency and lag, and one with 4,096 calls in flight for \
 the maximum throughput. In the first topology, a leader is also killed at each \
 quorum, and paused at those that can replace it.
 
 The last table shows what each quorum buys in the topology with the longest delay. For that, a follower is killed, the \
 leader is killed, the leader loses its disk, and the leader and its nearest follower lose both of theirs. Nodes are cut \
-off from the others for 1 s before they lose their disks.";
+off from the others for 1 s before they lose their disks. The write after a failover is that under the worst node that \
+can be elected: if another one wins, the difference in delays is added.";
 
 impl QuorumSweep {
     /// Makes the plan. `shards` are those of the running cluster, if it has any.
@@ -267,7 +271,8 @@ impl QuorumSweep {
         });
         let with_faults = if self.limits().any(Limit::is_of_faults) { &places[..] } else { &places[..1] };
         let killed = with_faults.iter().cloned().map(|mut case| {
-            case.load.duration = KILL_DURATION;
+            // One election follows the kill, and another may follow the restart.
+            case.load.duration = KILL_DURATION + 2 * case.election_delay();
             Case {
                 faults: Scenario::LeaderKill.faults(&case, 0),
                 probes_per_second: PROBES_PER_SECOND,
@@ -275,7 +280,7 @@ impl QuorumSweep {
             }
         });
         let paused = with_faults.iter().cloned().map(|mut case| {
-            case.load.duration = PAUSE_DURATION;
+            case.load.duration = PAUSE_DURATION + ELECTIONS_MAX * case.election_delay();
             let pause = Fault::at(PAUSE_AT, Action::Pause(FaultTarget::Leader));
             Case { faults: vec![pause], ..case }
         });
@@ -393,6 +398,21 @@ mod tests {
         for limit in [Limit::parse("failed", "0").unwrap(), Limit::parse("downtime", "1s").unwrap()] {
             assert!(outages.iter().all(|case| case.place == "far" && !limit.applies_to(case, &plan)));
         }
+    }
+
+    #[test]
+    fn long_delays_get_more_time_and_more_calls_in_flight_after_a_failure() {
+        let limits = |topology| {
+            let plan = plan_of(&format!("quorums --quorum 2 --topology {topology}"));
+            let with_faults = plan.cases.iter().filter(|case| !case.faults.is_empty());
+            let (outages, others): (Vec<_>, Vec<_>) = with_faults.partition(|case| case.outage.is_some());
+            (
+                outages[1].load.in_flight,
+                Vec::from_iter(others.iter().map(|case| case.load.duration.as_secs())),
+            )
+        };
+        assert_eq!(limits("machine"), (IN_FLIGHT, vec![2, 3]));
+        assert_eq!(limits("far=5ms/125ms"), (125, vec![4, 8]));
     }
 
     #[test]

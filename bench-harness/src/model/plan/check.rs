@@ -408,7 +408,7 @@ pub fn check_open_files(plan: &Plan, limit: Option<u64>) -> Result<(), String> {
             ReadFrom::Spread | ReadFrom::Nearest | ReadFrom::Replicas => u64::from(case.replicas) + 1,
             ReadFrom::Leader | ReadFrom::Followers => 1 + u64::from(reads),
         };
-        let ends = if case.capacity.is_some() { 3 } else { 1 };
+        let ends = if case.capacity.is_some() || !case.client_links().is_empty() { 3 } else { 1 };
         let surges =
             case.faults.iter().filter(|fault| matches!(fault.action, Action::Surge(times) if times > 1.0));
         (1 + surges.count() as u64)
@@ -503,7 +503,7 @@ mod tests {
 
     #[test]
     fn a_node_has_one_link_setting() {
-        let link = |text: &str| super::super::NodeLink { node: 2, link: text.parse().unwrap() };
+        let link = |text: &str| super::super::NodeLink::new(2, text.parse().unwrap());
         let said = refused(|case| case.links = vec![link("5ms"), link("6ms")]);
         assert!(said.contains("in one"), "{said}");
     }

@@ -71,6 +71,13 @@ impl LinkSettings {
         Self { delay, ..Self::default() }
     }
 
+    /// The longer delay of two links with its jitter, and the lower rate.
+    pub(crate) fn slower(self, other: Self) -> Self {
+        let (delay, jitter) = (self.delay, self.jitter).max((other.delay, other.jitter));
+        let bytes_per_second = self.bytes_per_second.into_iter().chain(other.bytes_per_second).min();
+        Self { delay, jitter, bytes_per_second }
+    }
+
     /// Checks that the settings are within their limits. The error tells the user what is wrong.
     pub fn check(&self) -> Result<(), String> {
         let Self { delay, jitter, bytes_per_second } = *self;

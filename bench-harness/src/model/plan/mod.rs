@@ -35,6 +35,7 @@ pub use fault::{Action, Fault, FaultTarget, Trigger};
 pub use leadership::LeaderSettings;
 pub use link::{Capacity, LinkSettings};
 pub use load::{Arrivals, Distribution, Load, ReadFrom, Spacing, ValueBytes};
+pub(crate) use outage::ELECTIONS_MAX;
 pub use outage::Outage;
 pub use peer::PeerKind;
 pub use replication_model::{Replication, ReplicationModel, SITES};
@@ -197,6 +198,17 @@ pub struct NodeLink {
     pub node: u8,
     /// Delay and rate of the node's links. The delay applies once in each direction.
     pub link: LinkSettings,
+    /// Whether the node is in a site of its own: clients have the delay, too, and the slower link applies between two
+    /// nodes. Plans up to release 0.1.7 lack this field. Their clients are beside every node, and the later link applies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not", rename = "site")]
+    pub is_site: bool,
+}
+
+impl NodeLink {
+    /// The link of a node in a site of its own.
+    pub fn new(node: u8, link: LinkSettings) -> Self {
+        Self { node, link, is_site: true }
+    }
 }
 
 /// One planned run of one case.
@@ -452,7 +464,7 @@ impl FromStr for NodeLink {
         let advice = || format!("{text:?} is not a link of a node: write for example 2=5ms±1ms");
         let (node, link) = text.split_once('=').ok_or_else(advice)?;
         let node = node.trim().parse().map_err(|_| advice())?;
-        Ok(NodeLink { node, link: link.trim().parse()? })
+        Ok(Self::new(node, link.trim().parse()?))
     }
 }
 
@@ -514,7 +526,7 @@ pub(crate) mod tests {
     fn a_plan_reads_back_from_its_json() {
         let mut slow = case(2);
         slow.durability = Durability::Os;
-        slow.links.push(NodeLink { node: 2, link: "5ms±1ms".parse().unwrap() });
+        slow.links.push("2=5ms±1ms".parse().unwrap());
         slow.faults.push("3s pause 2".parse().unwrap());
         slow.tls = true;
         let mut plan = Plan::new(7, vec![case(1), slow]);

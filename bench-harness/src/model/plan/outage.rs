@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::check::IN_FLIGHT_MAX;
 use super::scenario::{CUT_BEFORE_DISK_LOSS, leader_disk_loss};
-use super::{Action, Case, Fault, FaultTarget, Load};
-use crate::model::floor::link_between;
-
-/// The node that leads in a topology.
-const LEADER: u8 = 1;
+use super::{Action, Arrivals, Case, Fault, FaultTarget, Load};
+use crate::model::distances::{HOME, link_between};
 
 /// When the leader fails.
 const FAILURE_AT: Duration = Duration::from_millis(100);
@@ -28,7 +26,7 @@ const ELECTION_TIME: Duration = Duration::from_millis(700);
 const ELECTION_MESSAGES: u32 = 8;
 
 /// How many elections a failover may take. Between distant nodes, the votes are often split once or twice.
-const ELECTIONS_MAX: u32 = 5;
+pub(crate) const ELECTIONS_MAX: u32 = 5;
 
 /// A failure that lasts until the end of its run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -80,7 +78,7 @@ impl Outage {
         if usual.replicas <= 2 {
             return None;
         }
-        let pair = [LEADER, nearest_follower(usual)?];
+        let pair = [HOME, nearest_follower(usual)?];
         // A quorum that waits for the farthest node must have acknowledged writes, too, or it has none to lose.
         let cut_at = FAILURE_AT + 4 * usual.link_delay_max();
         let lost_at = cut_at + CUT_BEFORE_DISK_LOSS;
@@ -94,18 +92,34 @@ impl Outage {
     fn with_faults(self, usual: &Case, faults: Vec<Fault>, duration: Duration) -> Case {
         // Where writes stop, the run ends only when its last call has timed out.
         let deadline = election_time(usual);
-        let load = Load { duration, warmup: Duration::ZERO, deadline, ..usual.load.clone() };
+        let in_flight = usual.load.in_flight.max(in_flight_after_failover(usual));
+        let load = Load { duration, warmup: Duration::ZERO, deadline, in_flight, ..usual.load.clone() };
         Case { outage: Some(self), faults, load, ..usual.clone() }
     }
 }
 
+impl Case {
+    /// How much longer an election may take for the emulated delays.
+    pub(crate) fn election_delay(&self) -> Duration {
+        ELECTION_MESSAGES * self.link_delay_max()
+    }
+}
+
 fn election_time(case: &Case) -> Duration {
-    ELECTION_TIME + ELECTION_MESSAGES * case.link_delay_max()
+    ELECTION_TIME + case.election_delay()
+}
+
+/// Twice the calls that each client has under way below the farthest leader. With fewer, the backlog of the failover
+/// would stay, and the latency would be that of a queue in the harness.
+fn in_flight_after_failover(case: &Case) -> u32 {
+    let Arrivals::Open { per_second, .. } = case.load.arrivals else { return 0 };
+    let under_way = per_second * case.longest_way_after_failover().unwrap_or_default().as_secs_f64();
+    (2.0 * under_way / f64::from(case.load.clients)).ceil().min(IN_FLIGHT_MAX as f64) as u32
 }
 
 fn nearest_follower(case: &Case) -> Option<u8> {
-    let followers = (1..=case.replicas).filter(|node| *node != LEADER);
-    followers.min_by_key(|node| link_between(&case.links, LEADER, *node).delay)
+    let followers = (1..=case.replicas).filter(|node| *node != HOME);
+    followers.min_by_key(|node| link_between(&case.links, HOME, *node).delay)
 }
 
 impl fmt::Display for Outage {

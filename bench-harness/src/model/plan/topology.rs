@@ -47,7 +47,7 @@ impl Topology {
         }
         let links = (2..=case.replicas).zip(self.followers.iter().cycle());
         Ok(Case {
-            links: links.map(|(node, link)| NodeLink { node, link: *link }).collect(),
+            links: links.map(|(node, link)| NodeLink::new(node, *link)).collect(),
             slow_disks: self.slow_disk.iter().map(|&delay| SlowDisk { node: case.replicas, delay }).collect(),
             place: self.name.clone(),
             ..case.clone()

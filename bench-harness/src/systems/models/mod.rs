@@ -15,7 +15,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
 use quorate_client::load::{KeyPrefix, Record};
-use quorate_client::{Client, Error, ErrorKind, NodeId, Quorums, prefix};
+use quorate_client::{Client, Error, ErrorKind, Quorums, prefix};
 use smol::{Task, Timer};
 
 use super::directories::DataDirs;
@@ -23,7 +23,7 @@ use super::generator::Generator;
 use super::quorate::cluster::{Cluster, Links, Program, Settings};
 use super::quorate::proxy::Proxy;
 use super::{Pending, RunningSystem, launcher};
-use crate::model::floor::link_between;
+use crate::model::distances::{HOME, link_between};
 use crate::model::plan::{Case, Load, Replication, ReplicationModel, SITES};
 use crate::model::report::{Environment, Run, Verified};
 use clients::Clients;
@@ -121,12 +121,8 @@ impl Sites {
 
     /// Transfers the leadership to the node in site 1, if all sites form one cluster.
     async fn place_leader(&mut self) -> anyhow::Result<()> {
-        if let [cluster] = &mut self.clusters[..]
-            && cluster.wait_ready(WAIT_TIME_MAX).await? != 1
-        {
-            let client = cluster.members().client_of_all()?.with_deadline(WAIT_TIME_MAX);
-            client.hand_over(NodeId::try_from(1).ok()).await.context("node 1 cannot be made the leader")?;
-            cluster.wait_ready(WAIT_TIME_MAX).await?;
+        if let [cluster] = &mut self.clusters[..] {
+            cluster.place_leader(HOME, WAIT_TIME_MAX).await?;
         }
         Ok(())
     }

@@ -45,7 +45,7 @@ pub(super) struct Leader {
     runtime: Arc<Runtime>,
 }
 
-/// Starts the servers and waits until all of them follow one leader.
+/// Starts the servers and waits until all of them follow the first.
 pub(super) async fn start(settings: &Settings, installed: &InstalledPeer) -> anyhow::Result<StartedPeer> {
     let runtime = Builder::new_multi_thread()
         .worker_threads(CLIENT_THREADS)
@@ -62,15 +62,8 @@ pub(super) async fn start(settings: &Settings, installed: &InstalledPeer) -> any
         servers.start(number, installed.program(), &arguments)?;
     }
     let addresses: Vec<_> = (1..=replicas).map(|number| servers.client_address(number)).collect();
-    let mut leader = None;
-    servers
-        .wait_until(async || {
-            leader = Some(find_leader(&runtime, addresses.clone()).await?);
-            Ok(())
-        })
-        .await?;
-    let address = leader.context("no leader was found")?;
-    servers.set_leader(address);
+    servers.wait_until(async || follow_first(&runtime, addresses.clone()).await).await?;
+    let address = addresses[0];
     Ok(StartedPeer {
         servers,
         store: Store::Etcd(Leader { address, runtime: Arc::new(runtime) }),
@@ -107,24 +100,27 @@ fn acknowledgement(quorums: Quorums) -> String {
     )
 }
 
-/// The address of the leader, if all servers follow the same one. The error says what is missing.
-async fn find_leader(runtime: &Runtime, addresses: Vec<SocketAddr>) -> Result<SocketAddr, String> {
+/// Succeeds if all servers follow the first. If they follow another, asks that one to hand over. The error says what
+/// is missing.
+async fn follow_first(runtime: &Runtime, addresses: Vec<SocketAddr>) -> Result<(), String> {
     let search = runtime.spawn(async move {
-        let mut leader = None;
+        let mut first = None;
+        let mut all_follow = true;
         for address in addresses {
-            let status = connect(address).await?.status().await?;
-            let own = status.header().map(|header| header.member_id());
-            if status.leader() == 0 {
-                return Ok(None);
-            }
-            if own == Some(status.leader()) {
-                leader = Some(address);
+            let mut client = connect(address).await?;
+            let status = client.status().await?;
+            let Some(own) = status.header().map(|header| header.member_id()) else { return Ok(false) };
+            let first = *first.get_or_insert(own);
+            all_follow &= status.leader() == first;
+            if own == status.leader() && own != first {
+                client.move_leader(first).await?;
             }
         }
-        Ok(leader)
+        Ok(all_follow)
     });
     match search.await {
-        Ok(Ok(leader)) => leader.ok_or_else(|| "there is no leader that all servers follow".to_owned()),
+        Ok(Ok(true)) => Ok(()),
+        Ok(Ok(false)) => Err("not all servers follow the first".to_owned()),
         Ok(Err(error)) => Err(words(&error)),
         Err(error) => Err(error.to_string()),
     }

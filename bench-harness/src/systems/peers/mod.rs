@@ -285,7 +285,8 @@ impl RunningSystem for PeerCluster {
     fn describe(&self, run: &mut Run, _: &Environment) {
         run.peer = Some(self.description.clone());
         run.case.load.read_from = ReadFrom::Leader;
-        run.nodes.iter_mut().for_each(|node| node.leader = node.node == self.servers.leader());
+        // Every store leads from its first server, so that all have the same disk there.
+        run.nodes.iter_mut().for_each(|node| node.leader = node.node == 1);
         if run.case.system == System::Peer(PeerKind::Postgres) {
             run.nodes.iter_mut().for_each(drop_inflated_disk_bytes);
         }

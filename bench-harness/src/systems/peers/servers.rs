@@ -75,8 +75,6 @@ pub(super) struct Servers {
     process_settings: ProcessSettings,
     reservation: Reservation,
     data_dirs: DataDirs,
-    /// The server that takes the writes.
-    leader: u8,
     running: Vec<Server>,
 }
 
@@ -99,7 +97,7 @@ impl Servers {
         let reservation = Reservation::take(replicas)?;
         // The paths must be absolute, as each program runs in another working directory.
         let data_dirs = data_dirs.canonical()?;
-        let servers = Self { process_settings, reservation, data_dirs, leader: 1, running: Vec::new() };
+        let servers = Self { process_settings, reservation, data_dirs, running: Vec::new() };
         for number in 1..=replicas {
             servers.make_data_directory(number).with_context(|| {
                 format!("the directory {} cannot be created", servers.data_directory(number).display())
@@ -238,17 +236,6 @@ impl Servers {
             Some((number, status)) => bail!("{}", self.ended_words(number, status)),
             None => Ok(()),
         }
-    }
-
-    /// Notes that the server with this client address takes the writes, instead of server 1.
-    pub(super) fn set_leader(&mut self, address: SocketAddr) {
-        let mut numbers = self.running.iter().map(|server| server.number);
-        self.leader = numbers.find(|number| self.client_address(*number) == address).unwrap_or(self.leader);
-    }
-
-    /// The number of the server that takes the writes.
-    pub(super) fn leader(&self) -> u8 {
-        self.leader
     }
 
     /// The process ids of the servers.

@@ -14,7 +14,7 @@ use smol::Task;
 
 use super::Started;
 use super::verify::verify_shard;
-use crate::model::plan::{Capacity, Case, Load};
+use crate::model::plan::{Case, Load};
 use crate::model::report::{Environment, Rebalance, Run, Shard, Verified};
 use crate::model::units::rounded;
 use crate::systems::access::Access;
@@ -191,8 +191,8 @@ impl RunningSystem for Sharded {
         })
     }
 
-    fn limit(&self, capacity: Option<Capacity>) -> anyhow::Result<()> {
-        self.started.iter().try_for_each(|started| started.limit(capacity))
+    fn limit(&self, case: Option<&Case>) -> anyhow::Result<()> {
+        self.started.iter().try_for_each(|started| started.limit(case))
     }
 
     fn add_shard(&mut self, load: Control, since: Instant) -> anyhow::Result<()> {

@@ -4,18 +4,17 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
 use quorate_client::NodeStatus;
 use quorate_client::load::Record;
-use quorate_protocol::NodeId;
 
 use super::cluster::{Cluster, Links, Program, Settings};
 use super::keys::Keys;
 use super::members::{ANSWER_TIME_MAX, statuses};
 use super::nodes::Nodes;
 use super::verify::verify;
-use crate::model::floor::{FloorInputs, LatencyFloor, follower_delays_us};
-use crate::model::plan::{Capacity, Case, Load, System};
+use crate::model::distances::{HOME, follower_delays_us};
+use crate::model::floor::{FloorInputs, LatencyFloor};
+use crate::model::plan::{Case, Load, System};
 use crate::model::report::{Environment, Run, Verified};
 use crate::systems::access::Access;
 use crate::systems::directories::DataDirs;
@@ -25,12 +24,10 @@ use crate::systems::{Pending, RESTART_TIME_MAX, RunningSystem, launcher};
 /// How long a new cluster may take from its start until it takes writes.
 const READY_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The node that is made the leader if a case has an emulated topology or emulated links.
-const LEADER: u8 = 1;
-
 pub(in crate::systems) struct Started {
     pub(super) nodes: Nodes,
     pub(super) cluster: Cluster,
+    has_several_disks: bool,
 }
 
 impl Started {
@@ -51,7 +48,8 @@ impl Started {
             program: program
                 .with_options(case.server_options())
                 .with_tls(case.tls)
-                .with_front(case.capacity.is_some()),
+                .with_front(case.capacity.is_some())
+                .with_distant_nodes(case.client_links().into_keys()),
             quorums: case.quorums()?,
             durability: case.durability,
             leader: case.leadership.leader,
@@ -63,19 +61,17 @@ impl Started {
         let leader = cluster.wait_ready(READY_TIME_MAX).await?;
         let mut nodes = Nodes::new(cluster.members(), leader, case.quorum, Keys::default())?;
         nodes.served = cluster.advertised();
-        let mut started = Self { nodes, cluster };
+        let mut started = Self { nodes, cluster, has_several_disks: data_dirs.are_several() };
         started.place_leader(case).await?;
         Ok(started)
     }
 
-    /// Transfers the leadership to node 1, from which emulated distances count. Node 1 is still an elected leader, so
-    /// that it can be replaced.
+    /// Makes node 1 the leader if it matters who leads. Emulated distances count from node 1, and other stores lead
+    /// from its disk.
     async fn place_leader(&mut self, case: &Case) -> anyhow::Result<()> {
-        let has_distances = !(case.place.is_empty() && case.links.is_empty());
-        if has_distances && case.leadership.leader.is_none() && self.nodes.leader != LEADER {
-            let handed = self.nodes.client.hand_over(NodeId::try_from(LEADER).ok()).await;
-            handed.with_context(|| format!("node {LEADER} cannot be made the leader"))?;
-            self.nodes.leader = self.cluster.wait_ready(READY_TIME_MAX).await?;
+        let nodes_differ = self.has_several_disks || !case.place.is_empty() || !case.links.is_empty();
+        if nodes_differ && case.leadership.leader.is_none() && self.nodes.leader != HOME {
+            self.nodes.leader = self.cluster.place_leader(HOME, READY_TIME_MAX).await?;
         }
         Ok(())
     }
@@ -109,8 +105,11 @@ impl RunningSystem for Started {
         Box::pin(async move { statuses(&running, ANSWER_TIME_MAX, true).await })
     }
 
-    fn limit(&self, capacity: Option<Capacity>) -> anyhow::Result<()> {
-        self.cluster.limit(capacity)
+    fn limit(&self, case: Option<&Case>) -> anyhow::Result<()> {
+        match case {
+            Some(case) => self.cluster.set_client_links(&case.client_links(), case.capacity),
+            None => self.cluster.limit(None),
+        }
     }
 
     fn catch_up(&mut self) -> Pending<'_, ()> {
@@ -144,7 +143,9 @@ impl RunningSystem for Started {
     fn describe(&self, run: &mut Run, environment: &Environment) {
         let case = &run.case;
         let delays = follower_delays_us(&case.links, self.nodes.leader, case.replicas);
-        run.floor = LatencyFloor::of(case.quorum, case.durability, &FloorInputs::new(environment, delays));
+        let floor = LatencyFloor::of(case.quorum, case.durability, &FloorInputs::new(environment, delays));
+        run.floor =
+            floor.map(|floor| floor.with_client_round_trip(case.client_round_trip(self.nodes.leader)));
     }
 
     fn end(mut self: Box<Self>) -> Pending<'static, ()> {

@@ -151,7 +151,7 @@ fn the_details_of_a_case_show_its_nodes_and_its_catch_up() {
     let mut report = report();
     report.runs = vec![run(1), run_with_a_pause()];
     report.runs[1].catch_ups.push(CatchUp { node: 2, t_s: 6.0, entries: 1, bytes: 1, drained_s: None });
-    let page = super::page(&report);
+    let page = super::page(&report).replace('\u{a0}', " ");
     for phrase in [
         "What each node used",
         "1 leads",

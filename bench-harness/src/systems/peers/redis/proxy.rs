@@ -32,7 +32,8 @@ pub(in crate::systems::peers) async fn start(
         links: Links::Direct,
     };
     let mut cluster = Cluster::start_in(data_dirs, nodes)?;
-    cluster.wait_ready(READY_TIME_MAX).await?;
+    // Every store leads from the first disk.
+    cluster.place_leader(1, READY_TIME_MAX).await?;
     fs::create_dir(&own).with_context(|| format!("the directory {} cannot be created", own.display()))?;
     let mut servers = Servers::prepare(
         ProcessSettings { launcher, end: Signal::KILL, user: None },

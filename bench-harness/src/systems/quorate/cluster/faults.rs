@@ -3,6 +3,7 @@
 //! Links can be slowed and cut only if the cluster was started with [`Links::Proxied`]. Disks can be slowed
 //! only if the nodes run the harness's own executable. All these faults stay in effect when a node restarts.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -21,7 +22,7 @@ impl Cluster {
         self.proxy.as_ref()
     }
 
-    /// The proxy between the clients and the nodes. None without [`Program::with_front`](super::Program::with_front).
+    /// The proxy between the clients and the nodes. None if they reach every node directly.
     pub fn front(&self) -> Option<&Proxy> {
         self.front.as_ref()
     }
@@ -41,11 +42,23 @@ impl Cluster {
 
     /// Gives each node this capacity, or lifts it. This has no effect without [`Program::with_front`](super::Program::with_front).
     pub fn limit(&self, capacity: Option<Capacity>) -> anyhow::Result<()> {
-        let (Some(front), link) = (&self.front, capacity.map(Capacity::link).unwrap_or_default()) else {
-            return Ok(());
-        };
-        self.ids()
-            .try_for_each(|node| front.set(CLIENTS, node, link).and_then(|()| front.set(node, CLIENTS, link)))
+        self.set_client_links(&BTreeMap::new(), capacity)
+    }
+
+    /// Like [`Cluster::limit`], and clients reach the nodes in `distances` with those delays.
+    pub(crate) fn set_client_links(
+        &self,
+        distances: &BTreeMap<u8, LinkSettings>,
+        capacity: Option<Capacity>,
+    ) -> anyhow::Result<()> {
+        let (Some(front), program) = (&self.front, &self.settings.program) else { return Ok(()) };
+        for node in self.ids().filter(|node| program.has_front(*node)) {
+            let distance = distances.get(&node).copied().unwrap_or_default();
+            let link = distance.slower(capacity.map(Capacity::link).unwrap_or_default());
+            front.set(CLIENTS, node, link)?;
+            front.set(node, CLIENTS, link)?;
+        }
+        Ok(())
     }
 
     /// Makes the addresses of [`Program::with_front`](super::Program::with_front) refuse connections. A client then
@@ -150,13 +163,15 @@ pub(super) fn start_proxy(settings: &Settings, reservation: &Reservation) -> any
     Ok(Some(proxy))
 }
 
-/// Starts a proxy between the clients and each node, if the program asks for one.
+/// Starts a proxy between the clients and those nodes for which the program asks for one.
 pub(super) fn start_front(settings: &Settings, reservation: &Reservation) -> anyhow::Result<Option<Proxy>> {
-    if !settings.program.has_front {
+    let nodes =
+        Vec::from_iter((1..=settings.quorums.replicas()).filter(|node| settings.program.has_front(*node)));
+    if nodes.is_empty() {
         return Ok(None);
     }
     let front = Proxy::start(0)?;
-    for node in 1..=settings.quorums.replicas() {
+    for node in nodes {
         front.add_links(&[CLIENTS], node, reservation.front(node), reservation.client(node))?;
     }
     Ok(Some(front))

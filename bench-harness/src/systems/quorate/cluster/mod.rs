@@ -203,16 +203,19 @@ impl Cluster {
 
     /// The nodes with their client addresses.
     pub fn members(&self) -> Members {
-        self.members_at(Reservation::client)
+        self.members_at(|node| self.address(node))
     }
 
-    /// The nodes with the addresses that they tell clients. Only these are [limited](Self::limit).
+    /// The nodes with the addresses that they tell clients. Only these are delayed and [limited](Self::limit).
     pub fn advertised(&self) -> Members {
-        self.members_at(if self.front.is_some() { Reservation::front } else { Reservation::client })
+        self.members_at(|node| match self.front.is_some() && self.settings.program.has_front(node) {
+            true => self.reservation.front(node),
+            false => self.address(node),
+        })
     }
 
-    fn members_at(&self, address: fn(&Reservation, u8) -> SocketAddr) -> Members {
-        let nodes = self.ids().map(|node| (node, address(&self.reservation, node).to_string()));
+    fn members_at(&self, address: impl Fn(u8) -> SocketAddr) -> Members {
+        let nodes = self.ids().map(|node| (node, address(node).to_string()));
         Members::new(self.settings.name.clone(), nodes.collect()).with_certificates(self.certificates())
     }
 
@@ -367,7 +370,7 @@ impl Cluster {
         if program.has_tls {
             command.arg("--tls").arg(certificates::of_node(&self.settings.directory.join(TLS), node));
         }
-        if program.has_front {
+        if program.has_front(node) {
             command.args(["--advertise", &self.reservation.front(node).to_string()]);
         }
         if program.has_http {
@@ -487,6 +490,18 @@ mod tests {
             cluster.kill(2).unwrap();
             cluster.restart(2).unwrap();
         }
+    }
+
+    #[test]
+    fn only_a_distant_node_is_reached_through_a_proxy() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut settings = cluster_of("echo \"$@\"", directory.path()).unwrap().settings.clone();
+        settings.program = settings.program.with_distant_nodes([2]);
+        let cluster = Cluster::start(settings).unwrap();
+        let is_direct = |node| cluster.advertised().address(node) == cluster.members().address(node);
+        let advertises =
+            |node| cluster.command(None, node).get_args().any(|argument| argument == "--advertise");
+        assert_eq!([1, 2].map(|node| (is_direct(node), advertises(node))), [(true, false), (false, true)]);
     }
 
     #[test]

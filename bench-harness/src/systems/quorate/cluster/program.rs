@@ -26,7 +26,8 @@ pub struct Program {
     pub(super) options: Vec<OsString>,
     pub(super) has_tls: bool,
     pub(super) has_http: bool,
-    pub(super) has_front: bool,
+    has_front: bool,
+    distant_nodes: Vec<u8>,
 }
 
 impl Program {
@@ -41,6 +42,7 @@ impl Program {
             has_tls: false,
             has_http: false,
             has_front: false,
+            distant_nodes: Vec::new(),
         }
     }
 
@@ -81,6 +83,17 @@ impl Program {
     #[must_use]
     pub fn with_front(self, has_front: bool) -> Self {
         Self { has_front, ..self }
+    }
+
+    /// Like [`Program::with_front`] for these nodes alone, so that clients can reach them with a delay.
+    #[must_use]
+    pub(crate) fn with_distant_nodes(self, nodes: impl IntoIterator<Item = u8>) -> Self {
+        Self { distant_nodes: nodes.into_iter().collect(), ..self }
+    }
+
+    /// Whether clients reach this node through a proxy.
+    pub(super) fn has_front(&self, node: u8) -> bool {
+        self.has_front || self.distant_nodes.contains(&node)
     }
 
     /// Another build: its `bench-harness` or its `quorate-server`. The kernel kills the nodes when the calling

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use quorate_client::{Client, Consistency, NodeStatus};
-use quorate_protocol::{Index, Term};
+use quorate_protocol::{Index, NodeId, Term};
 use smol::Timer;
 
 use super::Cluster;
@@ -52,6 +52,18 @@ impl Cluster {
             }
             Timer::after(POLL_INTERVAL).await;
         }
+    }
+
+    /// Like [`Cluster::wait_ready`], but transfers the leadership to `node` if another one was elected. It is still an
+    /// elected leader, so it can be replaced.
+    pub(crate) async fn place_leader(&mut self, node: u8, time_max: Duration) -> anyhow::Result<u8> {
+        if self.wait_ready(time_max).await? == node {
+            return Ok(node);
+        }
+        let client = self.members().client_of_all()?.with_deadline(time_max);
+        let handed = client.hand_over(NodeId::try_from(node).ok()).await;
+        handed.with_context(|| format!("node {node} cannot be made the leader"))?;
+        self.wait_ready(time_max).await
     }
 
     /// Waits until a node has applied all entries up to `index`. Fails as soon as a node ends by itself, or
