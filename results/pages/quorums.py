@@ -23,6 +23,13 @@ def load(report: Report) -> str:
     return f"Latency and lag are measured at {rate} writes/s, and the maximum rate with {in_flight:,} writes in flight."
 
 
+def failover_method(report: Report) -> str:
+    """A caveat for a report whose clients had no site of their own."""
+    if any(link.get("site") for case in report.data["plan"]["cases"] for link in case["links"]):
+        return ""
+    return "In this report the clients were beside every node, so their way is added to that write, but not to the pause."
+
+
 def table(report: Report) -> str:
     def row(title: str, rows: Section) -> list[str]:
         latencies = [rows[quorum][figure] for quorum in QUORUMS for figure in ("median write", "p99")]

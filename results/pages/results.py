@@ -38,6 +38,7 @@ def page(reports: Mapping[str, Report]) -> str:
         syncs=machine.syncs(reports["quorums"]),
         repeats=machine.repeats(repeated),
         quorums_load=quorums.load(reports["quorums"]),
+        failover_method=quorums.failover_method(reports["quorums"]),
         quorums=quorums.table(reports["quorums"]),
         faults=faults.table(reports),
         backlog=reports["catch-up"].find(r"is (\S+ \S+) behind")[1],
