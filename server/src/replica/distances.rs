@@ -43,6 +43,14 @@ impl Replica {
         *needed = farthest_needed.map_or(kept, |(_, distance)| kept.max(*distance));
     }
 
+    /// Whether entries may have queued on the link to `node`. `has_log_grown` is about the same time.
+    pub(crate) fn may_carry_entries(&self, node: NodeId, has_log_grown: bool) -> bool {
+        match self.follower(node) {
+            Some(progress) => has_log_grown || progress.durable < self.log.last(),
+            None => self.recent_leader() == Some(node) && (has_log_grown || !self.receiver.is_idle()),
+        }
+    }
+
     /// What each wait for other nodes gets beyond its timeout.
     #[inline]
     pub(super) fn round_trip_allowance(&self) -> Time {

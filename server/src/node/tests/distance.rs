@@ -18,13 +18,7 @@ struct Distant {
 
 impl Distant {
     fn new(round_trip_ms: u64) -> Self {
-        let (mut world, leader, [near, far]) = cluster();
-        // New connections have no memory of a shorter route.
-        world.isolate(far);
-        for other in [leader, near] {
-            world.meet(far, other).unwrap();
-            world.meet(other, far).unwrap();
-        }
+        let (world, leader, [near, far]) = cluster();
         let delay = Duration::from_millis(round_trip_ms / 2);
         let mut distant = Self { world, leader, near, far, delay, under_way: VecDeque::new() };
         distant.pass(Duration::from_secs(3));

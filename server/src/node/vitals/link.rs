@@ -14,7 +14,6 @@ const QUEUE_DELAY_MIN: Time = Time::from_millis(25);
 /// What else a link carries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Traffic {
-    /// Neither end leads.
     Idle,
     Entries,
 }

@@ -14,7 +14,7 @@ use quorate_protocol::health::{Problem, ProblemKind};
 use quorate_protocol::peer::{ClockQuestion, Postscript};
 use quorate_protocol::request::CONGESTED_PING_MS;
 use quorate_protocol::vitals::{Rank, Timings, Vitals};
-use quorate_protocol::{NodeId, NodeSet};
+use quorate_protocol::{Index, NodeId, NodeSet};
 
 use super::base::{Base, Context};
 use super::effects::Effects;
@@ -52,6 +52,8 @@ pub(super) struct Monitor {
     slow_since: Option<Time>,
     /// This node's term and vote, and since when.
     promised: (HardState, Time),
+    /// The last index of the log, and when an answer first met it.
+    log_end: (Index, Time),
     slowness: Slowness,
 }
 
@@ -82,9 +84,12 @@ impl Monitor {
         match (postscript, self.links.get_mut(&from)) {
             (Postscript::Vitals(_, vitals), Some(_)) => _ = replica.survey().reports.insert(from, *vitals),
             (Postscript::ClockAnswer(question, _), Some(link)) => {
-                let is_loaded = replica.is_leader() || replica.recent_leader() == Some(from);
-                let traffic = if is_loaded { Traffic::Entries } else { Traffic::Idle };
-                link.take_answer(*now, Time::from_millis(question.asked_ms), traffic);
+                let asked = Time::from_millis(question.asked_ms);
+                if self.log_end.0 != replica.last() {
+                    self.log_end = (replica.last(), *now);
+                }
+                let is_loaded = replica.may_carry_entries(from, self.log_end.1 >= asked);
+                link.take_answer(*now, asked, if is_loaded { Traffic::Entries } else { Traffic::Idle });
             }
             (Postscript::Ballast(sent, _), _) => {
                 base.members.tell(from, &Postscript::BallastArrived(*sent, *now), effects)
