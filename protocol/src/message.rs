@@ -3,6 +3,7 @@
 //! Fields of bytes need `#[serde(with = "serde_bytes")]`. Without it, postcard encodes the bytes one by one, which
 //! is many times slower.
 
+use std::convert::Infallible;
 use std::fmt;
 use std::marker::PhantomData;
 
@@ -41,9 +42,11 @@ struct Appender<'a>(&'a mut Vec<u8>);
 
 impl Flavor for Appender<'_> {
     type Output = ();
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, data: &[u8]) -> Result<(), Infallible> {
         match data {
             [byte] => self.0.push(*byte),
             _ => self.0.extend_from_slice(data),
@@ -52,13 +55,13 @@ impl Flavor for Appender<'_> {
     }
 
     #[inline]
-    fn try_push(&mut self, data: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, data: u8) -> Result<(), Infallible> {
         self.0.push(data);
         Ok(())
     }
 
     #[inline]
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }
@@ -68,7 +71,7 @@ pub fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, MessageError> 
     match postcard::take_from_bytes(body) {
         Ok((message, [])) => Ok(message),
         Ok((_, rest)) => Err(MessageError::TrailingBytes(rest.len())),
-        Err(postcard::Error::SerdeDeCustom) => Err(MessageError::Unknown),
+        Err(postcard::DeserializerError::Custom(_)) => Err(MessageError::Unknown),
         Err(_) => Err(MessageError::Malformed),
     }
 }

@@ -16,8 +16,8 @@ const PAGE: &str = include_str!("../../docs/protocol.md");
 #[test]
 fn the_examples_are_the_bytes_that_the_codec_writes() {
     let node = |id: u8| NodeId::try_from(id).unwrap();
-    let request = |id, operation| postcard::to_stdvec(&Request { id, deadline_ms: 2000, operation }).unwrap();
-    let response = |id, outcome| postcard::to_stdvec(&Response { id, outcome }).unwrap();
+    let request = |id, operation| postcard::to_vec(&Request { id, deadline_ms: 2000, operation }).unwrap();
+    let response = |id, outcome| postcard::to_vec(&Response { id, outcome }).unwrap();
     let write = |sequence, mutation| {
         let session = Some(SessionSequence { session: 2, sequence, lowest_open: sequence });
         let options = WriteOptions { session, ..WriteOptions::default() };

@@ -150,7 +150,7 @@ impl Recorder {
 }
 
 pub(crate) fn encoded(message: &impl serde::Serialize) -> Vec<u8> {
-    postcard::to_stdvec(message).unwrap()
+    postcard::to_vec(message).unwrap()
 }
 
 impl Effects for Recorder {

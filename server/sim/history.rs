@@ -284,7 +284,7 @@ impl Model {
             Payload::EndSessions(ended) => drop(self.sessions.end(&ended)),
             Payload::Write { session: None, write } => drop(self.write(entry.index, &write)),
             Payload::Write { session: Some(at), write } => {
-                let bytes = postcard::to_stdvec(&write).unwrap();
+                let bytes = postcard::to_vec(&write).unwrap();
                 if self.sessions.judge(entry.index, at, &bytes) == Verdict::Do {
                     let result = self.write(entry.index, &write).into();
                     self.sessions.done(at, First { index: entry.index, write: bytes, result });

@@ -42,6 +42,24 @@ pub fn escaped(bytes: &[u8]) -> String {
     text
 }
 
+/// Whether a character is an accent or vowel sign that is drawn on the letter before it, as in Hindi and Thai.
+fn is_combining_mark(character: char) -> bool {
+    let is_joiner = matches!(character, '\u{200c}' | '\u{200d}');
+    character.escape_debug().len() > 1 && unicode_ident::is_xid_continue(character) && !is_joiner
+}
+
+/// Like [`str::escape_debug`], but words with combining marks stay readable.
+pub fn with_invisible_escaped(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for character in text.chars() {
+        match is_combining_mark(character) && !shown.is_empty() {
+            true => shown.push(character),
+            false => shown.extend(character.escape_debug()),
+        }
+    }
+    shown
+}
+
 /// Decodes a text with a function like [`escape`].
 pub fn unescaped(
     mut text: &[u8],

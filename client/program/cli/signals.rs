@@ -73,7 +73,7 @@ async fn next(signals: &mut Signals) -> i32 {
 /// Ends the process if the command does not notice a signal in time. It notices none while it writes to a
 /// pipe that nobody reads, such as that of a pager.
 fn end_if_unnoticed(mut signals: Signals, noticed: &AtomicUsize) {
-    for received in 1.. {
+    for received in 1..=usize::MAX {
         let signal = smol::block_on(next(&mut signals));
         FIRST_SIGNAL.get_or_init(|| signal);
         thread::sleep(NOTICE_TIME_MAX);

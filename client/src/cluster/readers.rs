@@ -89,7 +89,7 @@ impl Shared {
                 link.timed_exchange(&extension::Operation::Staleness, Deadline::after(PING_TIMEOUT)).await;
             shared.update_server(&link, |route, index| match &result {
                 Some((answer, request)) => {
-                    route.note_ping(index, request.elapsed(), shows_stale(answer), runtime::now())
+                    route.note_ping(index, request.age(), shows_stale(answer), runtime::now())
                 }
                 None => route.note_failed_ping(index, runtime::now()),
             });

@@ -12,7 +12,7 @@ const FORMAT: u8 = 1;
 pub fn encode<'a>(fields: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Vec<u8> {
     let mut stored = vec![FORMAT];
     for part in fields.flat_map(|(name, value)| [name, value]) {
-        stored = postcard::to_extend(&part.len(), stored).expect("a vector has room");
+        postcard::to_extend(&part.len(), &mut stored).expect("a vector has room");
         stored.extend_from_slice(part);
     }
     stored

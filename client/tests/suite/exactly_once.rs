@@ -9,8 +9,7 @@ use crate::fake::{Fake, not_leader, store, value, written};
 use futures_lite::future::{block_on, poll_once, zip};
 use quorate_client::runtime::Timer;
 use quorate_client::{
-    Acks, Client, Consistency, Error, ErrorKind, ReadFrom, Refusal, SessionError, Unknown, WhenFull, Why,
-    limits,
+    Acks, Client, Consistency, Error, ErrorKind, Refusal, SessionError, Unknown, WhenFull, Why, limits,
 };
 use quorate_protocol::handshake::HelloRefusal;
 use quorate_protocol::parse;
@@ -357,15 +356,10 @@ fn a_write_that_finds_its_sessions_window_full_says_that_too_many_are_in_flight(
 #[test]
 fn after_a_failover_writes_that_may_have_happened_wait_for_a_place_although_new_ones_are_refused() {
     let (old, new) = (Fake::start(), Fake::with_in_flight_max(1));
-    let builder = patient([&old.address, &new.address]).read_from(ReadFrom::Spread);
-    let builder = builder.when_full(WhenFull::Refuse);
-    let client = builder.connect().unwrap();
+    let client = patient([&old.address, &new.address]).when_full(WhenFull::Refuse).connect().unwrap();
     let script = thread::spawn(move || {
-        let [mut old, mut new] = [old, new].map(|server| {
-            let mut peer = server.peer();
-            peer.answer_next(value(1, b"v"));
-            peer
-        });
+        let [mut old, mut new] = [old, new].map(|server| server.peer());
+        old.answer_next(value(1, b"v"));
         old.open_session(9);
         let places = [old.write().1, old.write().1];
         old.close();
@@ -375,10 +369,8 @@ fn after_a_failover_writes_that_may_have_happened_wait_for_a_place_although_new_
             new.answer(id, written(index));
         }
     });
-    // After this, the client knows both servers and their limits on calls in flight.
-    for _ in 0..2 {
-        block_on(client.get("a").consistency(Consistency::Local)).unwrap();
-    }
+    // The pings of this read connect to both servers, so that the client knows their limits on calls in flight.
+    block_on(client.get("a").consistency(Consistency::Local)).unwrap();
     let (first, second) = in_time(zip(client.set("a", "1"), client.set("b", "2")));
     first.and(second).unwrap();
     script.join().unwrap();

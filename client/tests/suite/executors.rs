@@ -127,6 +127,7 @@ struct OwnedByWakers {
     _task: Mutex<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
+#[expect(clippy::manual_noop_waker, reason = "this waker must own its task")]
 impl Wake for OwnedByWakers {
     fn wake(self: Arc<Self>) {}
 }

@@ -54,7 +54,7 @@ fn writes_and_reads_return_what_they_did() {
 
     let batch = client.batch_of([client.set("a", "1"), client.set("key", "2"), client.delete("absent")]);
     assert!(batch.only_if("key", Expected::Revision(index).into()).wait().unwrap().unwrap().applied());
-    let keys: [Data<'_>; 4] = ["b".into(), String::from("b").into(), vec![b'b'].into(), [b'b'].into()];
+    let keys: [Data<'_>; 4] = ["b".into(), String::from("b").into(), vec![b'b'].into(), (*b"b").into()];
     assert!(keys.iter().all(|key| *key == keys[0]));
     client.batch_of([client.set("b", "3"), client.delete("a")]).wait().unwrap();
     assert_eq!(client.get("a").wait().unwrap().value, None);

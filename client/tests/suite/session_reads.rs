@@ -20,16 +20,16 @@ fn reader<S: Into<String>>(servers: impl IntoIterator<Item = S>) -> Builder {
 
 /// Makes a client read from two replicas, of which one always refuses.
 fn read_beside(refusal: Refusal) {
+    let sim = Simulation::start();
     for discovers in [true, false] {
-        let (refusing, refused) = always(refusal.clone());
+        let refusing = sim.always(refusal.clone());
         // Reads are spread over both servers, so each server would normally get every second read.
-        let builder = reader([store(), refusing]).read_from(ReadFrom::Spread).discover(discovers);
-        let client = builder.connect().unwrap();
+        let builder = reader([sim.serve(success).address(), refusing.address()]).read_from(ReadFrom::Spread);
+        let client = builder.discover(discovers).connect().unwrap();
         for _ in 0..20 {
-            block_on(client.get("a")).unwrap();
+            sim.run(client.get("a")).unwrap();
         }
-        let refused = refused.try_iter().count();
-        assert!((1..=3).contains(&refused), "{refused} of 20 reads were refused: {refusal}");
+        assert_eq!(refusing.count(is_read), 1, "{refusal}");
     }
 }
 

@@ -288,7 +288,7 @@ mod tests {
                 let owners = moves.iter().filter(|(slots, _)| slots.contains(slot)).map(|(_, owner)| *owner);
                 prop_assert_eq!(merged.owner(slot), owners.fold(map(3).owner(slot), Owner::max));
             }
-            prop_assert_eq!(crate::parse(&postcard::to_stdvec(&merged).unwrap()), Ok(assigned));
+            prop_assert_eq!(crate::parse(&postcard::to_vec(&merged).unwrap()), Ok(assigned));
         }
     }
 }

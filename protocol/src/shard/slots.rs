@@ -98,7 +98,7 @@ impl Slots {
 
     /// The ranges of adjacent slots, in ascending order.
     pub fn ranges(&self) -> impl DoubleEndedIterator<Item = Range<Slot>> {
-        self.0.chunks_exact(2).map(|edges| edges[0]..edges[1])
+        self.0.as_chunks().0.iter().map(|&[start, end]| start..end)
     }
 
     /// The slots in ascending order.

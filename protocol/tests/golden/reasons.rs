@@ -33,7 +33,7 @@ fn each_reason_becomes_its_released_bytes_and_comes_back() {
         reason::stranger(),
     ];
     let lines = refusals.map(|refusal| {
-        let bytes = postcard::to_stdvec(&refusal).unwrap();
+        let bytes = postcard::to_vec(&refusal).unwrap();
         let shown = |byte: &u8| match byte {
             b' '..=b'~' => char::from(*byte).to_string(),
             _ => format!("\\x{byte:02x}"),

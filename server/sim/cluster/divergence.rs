@@ -39,7 +39,7 @@ fn falsified(message: &[u8]) -> Option<Rc<[u8]>> {
     let first = entry::iterate(append.entries).flatten().find(|entry| entry.index == 1)?;
     let mut entries = Vec::new();
     entry::encode(first.term, 1, &Payload::OpenSession, &mut entries);
-    Some(postcard::to_stdvec(&PeerMessage::Append(Append { entries: &entries, ..append })).unwrap().into())
+    Some(postcard::to_vec(&PeerMessage::Append(Append { entries: &entries, ..append })).unwrap().into())
 }
 
 fn check_reports(world: &mut World<Falsifier>) {

@@ -183,7 +183,7 @@ impl<S: Scenario> World<S> {
 
     fn transfer_to_any(&mut self, host: Host) {
         let successor = self.machines[self.neighbour(host)].id;
-        self.transfer_leadership(host, Some(successor).filter(|_| !one_in(3)));
+        self.transfer_leadership(host, (!one_in(3)).then_some(successor));
     }
 
     pub(crate) fn transfer_leadership(&mut self, leader: Host, to: Option<NodeId>) {

@@ -45,7 +45,7 @@ use std::sync::Arc;
 
 use clap::Parser;
 use quorate_command_line::help::usual;
-use quorate_command_line::{arguments, message};
+use quorate_command_line::{arguments, escapes, message};
 
 use crate::serve::settings::{Settings, WrongSetting};
 use crate::storage::disk::{Disk, RealDisk};
@@ -201,7 +201,7 @@ fn odd_name(name: &str) -> Option<String> {
         "a space at its beginning or end"
     } else if name.contains(|letter: char| ('\u{2018}'..='\u{201f}').contains(&letter)) {
         "curly quotes"
-    } else if name.escape_debug().to_string().contains("\\u{") {
+    } else if escapes::with_invisible_escaped(name).contains("\\u{") {
         "an invisible character"
     } else {
         return None;
@@ -234,7 +234,7 @@ mod tests {
             let warning = odd_name(name).unwrap();
             assert!(warning.contains(shown), "{warning}");
         }
-        for name in ["quorate", "Ann's shop", "Zürich", "Zu\u{308}rich", "東京"] {
+        for name in ["quorate", "Ann's shop", "Zürich", "Zu\u{308}rich", "東京", "हिन्दी"] {
             assert_eq!(odd_name(name), None);
         }
     }

@@ -52,7 +52,7 @@ impl Replica {
     fn quorum_index_during_change(&self, leader: &Leader, commit_max: Index) -> Index {
         let pending = &self.voting.pending;
         // Group i has the voters before change i, and group i + 1 has those after it.
-        let groups: SmallVec<[Voters; 4]> =
+        let groups: SmallVec<Voters, 4> =
             pending.iter().map(|(_, old_voters)| *old_voters).chain([self.voting.newest]).collect();
         let quorum_index = |group: usize, quorum_size: fn(Quorums) -> u8| {
             quorum_value(leader, group, quorum_size(groups[group].quorums), self.log.durable(), |progress| {

@@ -31,7 +31,7 @@ pub(super) struct Voting {
     /// The newest members, even if the change to them may be uncommitted.
     pub(super) newest: Voters,
     /// The changes that may be uncommitted, in ascending order. Each has its index and the members before it.
-    pub(super) pending: SmallVec<[(Index, Voters); 1]>,
+    pub(super) pending: SmallVec<(Index, Voters), 1>,
     /// All members, learners included, and removed nodes that may not know yet that they were removed.
     nodes: NodeSet,
     /// Whether the last configuration is not known to have settled.
@@ -107,7 +107,7 @@ impl Voting {
             Voters { nodes, replaced_nodes, quorums: roster.quorums(settings.quorums), last: index }
         };
         let changes = members.changes_after(members.changes_committed_through(commit));
-        let mut pending: SmallVec<_> = changes.map(|change| (change, voters_at(change - 1))).collect();
+        let mut pending: SmallVec<_, _> = changes.map(|change| (change, voters_at(change - 1))).collect();
         if is_on(Mutant::SecondChangeTooEarly) {
             pending = pending.pop().into_iter().collect();
         }

@@ -41,7 +41,7 @@ fn time_name(time: u64) -> String {
 }
 
 fn small_file(magic: &[u8], payload: &impl serde::Serialize) -> Vec<u8> {
-    let payload = postcard::to_stdvec(payload).unwrap();
+    let payload = postcard::to_vec(payload).unwrap();
     let head = [magic, &1u32.to_le_bytes(), &u32::try_from(payload.len()).unwrap().to_le_bytes()].concat();
     let checksum = crc32c::crc32c_append(crc32c::crc32c(&head), &payload);
     [&head[..], &checksum.to_le_bytes(), &payload].concat()

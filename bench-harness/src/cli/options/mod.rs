@@ -218,7 +218,7 @@ impl Merge {
         match (&self.output, &self.reports[..]) {
             (Some(directory), _) => Some(directory),
             (None, [only]) if only.is_dir() => Some(only),
-            (None, [file]) => file.parent().filter(|path| *path != "").or(Some(Path::new("."))),
+            (None, [file]) => file.parent().filter(|path| !path.is_empty()).or(Some(Path::new("."))),
             (None, _) => None,
         }
     }

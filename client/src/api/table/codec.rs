@@ -64,11 +64,12 @@ pub struct Postcard;
 
 impl<V: Serialize + DeserializeOwned> Codec<V> for Postcard {
     fn encode(&self, value: &V) -> Result<Vec<u8>, Reason> {
-        Ok(postcard::to_stdvec(value)?)
+        Ok(postcard::to_vec(value)?)
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<V, Reason> {
-        match postcard::take_from_bytes(bytes)? {
+        let mismatch = |error| format!("the bytes are not this type in postcard's format: {error:?}");
+        match postcard::take_from_bytes(bytes).map_err(mismatch)? {
             (value, []) => Ok(value),
             (_, rest) => Err(format!("{} bytes are left over", rest.len()).into()),
         }

@@ -53,7 +53,7 @@ impl Link {
     /// Notes that a timed read was answered.
     #[inline]
     pub(crate) fn note_timed_answer(&self, request: TimedRequest) {
-        let sample_ns = request.elapsed().as_nanos() as u64 / u64::from(request.calls_ahead + 1);
+        let sample_ns = request.age().as_nanos() as u64 / u64::from(request.calls_ahead + 1);
         // With half the weight, one read makes the client leave a slow server, and a few probes bring it back.
         let pace_ns = match self.load.pace_ns.load(Relaxed) {
             0 => sample_ns,
@@ -83,7 +83,7 @@ impl Link {
 
 impl TimedRequest {
     #[inline]
-    pub(crate) fn elapsed(self) -> Duration {
+    pub(crate) fn age(self) -> Duration {
         runtime::elapsed(self.sent_at)
     }
 }

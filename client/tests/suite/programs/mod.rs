@@ -96,10 +96,9 @@ pub(crate) fn example(name: &str, arguments: &[&str]) -> Command {
     command
 }
 
-/// The directory of the examples, next to that of this test.
+/// The directory of the examples, next to the programs.
 fn examples() -> PathBuf {
-    let test = std::env::current_exe().unwrap();
-    test.parent().and_then(|directory| directory.parent()).unwrap().join("examples")
+    PathBuf::from(env!("CARGO_BIN_EXE_quorate")).with_file_name("examples")
 }
 
 /// Returns the command for `quorate`.

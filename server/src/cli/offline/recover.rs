@@ -62,7 +62,7 @@ pub(super) fn run(recover: &Recover, disk: &Arc<dyn Disk>) -> Result<ExitCode, O
             found.last
         )));
     }
-    report(&describe_survivor(&found, recover.in_place), ExitCode::SUCCESS)?;
+    _ = report(&describe_survivor(&found, recover.in_place), ExitCode::SUCCESS)?;
     let is_confirmed = match &recover.confirm {
         Some(confirmed) => confirmed == name,
         None => is_typed(name)?,
@@ -78,7 +78,7 @@ pub(super) fn run(recover: &Recover, disk: &Arc<dyn Disk>) -> Result<ExitCode, O
     };
     let fresh = directory::random_incarnation()?;
     let restored = found.recover(disk, fresh, replacement.as_ref()).map_err(advised)?;
-    report(&describe_contents(&restored.contents), ExitCode::SUCCESS)?;
+    _ = report(&describe_contents(&restored.contents), ExitCode::SUCCESS)?;
     if let Some(replacement) = replacement {
         let text = describe_recovered(&data, &restored) + &commit(replacement)?;
         return report(&(text + "Start the node with its settings unchanged.\n"), ExitCode::SUCCESS);
@@ -89,14 +89,14 @@ pub(super) fn run(recover: &Recover, disk: &Arc<dyn Disk>) -> Result<ExitCode, O
          to join:\n",
         found.backup.display()
     );
-    report(&(describe_recovered(&found.to, &restored) + &next), ExitCode::SUCCESS)?;
+    _ = report(&(describe_recovered(&found.to, &restored) + &next), ExitCode::SUCCESS)?;
     // A command is not wrapped, so that it can be copied.
     print_and(&start_command(&found.to, &restored), ExitCode::SUCCESS)
 }
 
 /// Asks for the cluster's name, and returns whether the next line of the input is this name.
 fn is_typed(name: &str) -> Result<bool, OfflineError> {
-    print_and("Type the cluster's name to continue: ", ExitCode::SUCCESS)?;
+    _ = print_and("Type the cluster's name to continue: ", ExitCode::SUCCESS)?;
     let mut typed = Vec::new();
     // A longer line cannot be the name, so its end is not read.
     let line_bytes_max = name.len() as u64 + 2;

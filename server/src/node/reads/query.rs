@@ -27,7 +27,7 @@ const SKIPPED_KEYS_MAX: usize = if cfg!(test) { 4 } else { 8192 };
 #[derive(Debug)]
 pub(super) enum OwnedQuery {
     /// A short key needs no allocation.
-    Key(SmallVec<[u8; 32]>),
+    Key(SmallVec<u8, 32>),
     Version(Box<[u8]>),
     Keys {
         keys: Vec<Box<[u8]>>,
@@ -40,7 +40,7 @@ pub(super) enum OwnedQuery {
 impl OwnedQuery {
     pub(super) fn new(query: &Query<'_>) -> Self {
         match query {
-            Query::Key(key) => Self::Key(SmallVec::from_slice(key)),
+            Query::Key(key) => Self::Key(SmallVec::from(*key)),
             Query::Version(key) => Self::Version(key.clone()),
             Query::Keys { keys, values } => {
                 Self::Keys { keys: keys.iter().map(|key| Box::from(*key)).collect(), values: *values }

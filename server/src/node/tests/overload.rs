@@ -65,7 +65,7 @@ fn a_write_that_cannot_commit_in_time_is_refused_and_never_appended() {
     world.stall(3);
     let refusal = world.answers(1)[0].refusal();
     assert_eq!(refusal.to_string(), "the cluster is overloaded: write less");
-    assert!(postcard::to_stdvec(&refusal).unwrap().len() <= 12, "a flood gets thousands of these");
+    assert!(postcard::to_vec(&refusal).unwrap().len() <= 12, "a flood gets thousands of these");
     assert_eq!((world.drain(1).len(), world.last_entry(1)), (1, last));
 }
 

@@ -48,7 +48,7 @@ impl HeldWrite {
     }
 
     fn encode(requester: Requester, kind: Kind, content: &impl Serialize) -> Self {
-        Self { requester, kind, bytes: postcard::to_stdvec(content).expect("requests serialise").into() }
+        Self { requester, kind, bytes: postcard::to_vec(content).expect("requests serialise").into() }
     }
 
     pub(crate) fn operation(&self) -> Operation<'_> {

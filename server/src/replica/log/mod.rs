@@ -106,7 +106,7 @@ impl ReplicaLog {
 
     /// Moves the batch to the tail, in several parts if it is too long for one message. Returns the outputs that write
     /// these parts to the disk. The tail, the writes and the messages to followers share the bytes.
-    pub(super) fn flush_batch(&mut self) -> SmallVec<[Output; 1]> {
+    pub(super) fn flush_batch(&mut self) -> SmallVec<Output, 1> {
         let mut writes = SmallVec::new();
         if self.batch.is_empty() {
             return writes;

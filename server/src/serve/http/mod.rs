@@ -64,7 +64,7 @@ impl HttpThread {
                 let run = move || {
                     let serving =
                         http::serve(&listeners, CONNECTIONS_MAX, async |path: &str| pages.show(path).await);
-                    _ = smol::block_on(stopped.recv().or(async { Ok(serving.await) }));
+                    _ = smol::block_on(stopped.recv().or(async { match serving.await {} }));
                 };
                 Some(thread::Builder::new().name("http".to_owned()).spawn(thread_group::reporting(run))?)
             }

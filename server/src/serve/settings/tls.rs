@@ -54,7 +54,7 @@ impl TlsFlags {
         }
         // A replica that joins a cluster learns the cluster's name only from the cluster, so it cannot check
         // the name in the certificates here.
-        let cluster = Some(server.identity.cluster.as_str()).filter(|_| server.join.is_none());
+        let cluster = server.join.is_none().then_some(server.identity.cluster.as_str());
         let tls = TlsSettings::load(directory, server.identity.node, cluster);
         let mut tls = tls.or_else(|error| wrong(error.to_string()))?;
         tls.is_optional = self.tls_optional;

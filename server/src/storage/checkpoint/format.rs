@@ -211,8 +211,8 @@ impl Footer {
     pub(super) fn encode_hashed(&self) -> [u8; FOOTER_HASHED_BYTES] {
         let mut bytes = [0; FOOTER_HASHED_BYTES];
         let fields = [self.index, self.term, self.keys, self.blocks];
-        for (place, field) in bytes.chunks_exact_mut(8).zip(fields) {
-            place.copy_from_slice(&field.to_le_bytes());
+        for (place, field) in bytes.as_chunks_mut().0.iter_mut().zip(fields) {
+            *place = field.to_le_bytes();
         }
         bytes
     }
@@ -290,7 +290,7 @@ pub(super) fn encode_members(members: &[Member]) -> Option<Vec<u8>> {
 
 /// Encodes the configuration as the payload of a block.
 pub(super) fn encode_configuration(configuration: &Configuration) -> Vec<u8> {
-    postcard::to_stdvec(configuration).expect("a configuration serialises, and a Vec takes every byte")
+    postcard::to_vec(configuration).expect("a configuration serialises, and a Vec takes every byte")
 }
 
 /// Appends one record to `block`. Once the block has [`BLOCK_BYTES`] or more, the caller must begin another
@@ -393,7 +393,7 @@ fn parse_session(bytes: &[u8]) -> Option<((SessionId, Session), &[u8])> {
     }
     let (results, rest) = rest.split_at_checked(count * RESULT_BYTES)?;
     let mut done: Vec<Done> = Vec::with_capacity(count);
-    for bytes in results.chunks_exact(RESULT_BYTES) {
+    for bytes in results.as_chunks::<RESULT_BYTES>().0 {
         let result = parse_result(bytes)?;
         let rises = done.last().is_none_or(|before| before.sequence < result.sequence);
         let place = result.sequence.checked_sub(lowest)?;

@@ -45,6 +45,6 @@ pub(crate) fn store_checksum(
     FILE.store(
         disk,
         directory,
-        &postcard::to_stdvec(marks).expect("numbers serialise, and a Vec takes every byte"),
+        &postcard::to_vec(marks).expect("numbers serialise, and a Vec takes every byte"),
     )
 }

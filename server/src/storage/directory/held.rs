@@ -73,7 +73,7 @@ pub(crate) fn store_held(
 }
 
 fn write_held_file(disk: &dyn Disk, directory: &Path, held: (Term, Index)) -> Result<(), DirectoryError> {
-    let payload = postcard::to_stdvec(&held).expect("two numbers serialise, and a Vec takes every byte");
+    let payload = postcard::to_vec(&held).expect("two numbers serialise, and a Vec takes every byte");
     FILE.store(disk, directory, &payload)
 }
 

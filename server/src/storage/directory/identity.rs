@@ -279,7 +279,7 @@ impl Identity {
     /// be empty.
     pub fn store(&self, disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
         assert!(self.is_consistent(), "an identity that contradicts itself: {self:?}");
-        let payload = postcard::to_stdvec(self).expect("an identity serialises, and a Vec takes every byte");
+        let payload = postcard::to_vec(self).expect("an identity serialises, and a Vec takes every byte");
         FILE.store(disk, directory, &payload)
     }
 

@@ -74,7 +74,7 @@ impl JoinedCluster {
     }
 
     pub(crate) fn store(&self, disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
-        let payload = postcard::to_stdvec(self).expect("settings serialise, and a Vec takes every byte");
+        let payload = postcard::to_vec(self).expect("settings serialise, and a Vec takes every byte");
         FILE.store(disk, directory, &payload)
     }
 }

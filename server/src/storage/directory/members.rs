@@ -158,7 +158,7 @@ fn encode(members: &Membership) -> (u32, Vec<u8>) {
 }
 
 fn to_bytes(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("members serialise, and a Vec takes every byte")
+    postcard::to_vec(value).expect("members serialise, and a Vec takes every byte")
 }
 
 /// The members in `members` or in `members-b`, or the reason why they cannot be read. `None` if the file does

@@ -39,5 +39,5 @@ pub(crate) fn store_predecessors(
     ids: &[ClusterId],
 ) -> Result<(), DirectoryError> {
     let latest = &ids[..ids.len().min(PREDECESSORS_MAX)];
-    FILE.store(disk, directory, &postcard::to_stdvec(latest).expect("a Vec takes every byte"))
+    FILE.store(disk, directory, &postcard::to_vec(latest).expect("a Vec takes every byte"))
 }

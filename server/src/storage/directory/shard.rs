@@ -42,5 +42,5 @@ pub(crate) fn load_awaited_shard(
 }
 
 pub(super) fn store(disk: &dyn Disk, directory: &Path, shard: ShardId) -> Result<(), DirectoryError> {
-    FILE.store(disk, directory, &postcard::to_stdvec(&shard).expect("a Vec takes every byte"))
+    FILE.store(disk, directory, &postcard::to_vec(&shard).expect("a Vec takes every byte"))
 }

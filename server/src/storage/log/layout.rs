@@ -106,7 +106,8 @@ impl Layout {
     pub(super) fn encode(self, content: &[u8], sectors: &mut [u8], offset: u64) {
         assert_eq!(self.file_offset(content.len() as u64), sectors.len() as u64);
         let Self::Stamped(stamp) = self else { return sectors.copy_from_slice(content) };
-        let pieces = sectors.chunks_exact_mut(SECTOR).zip(content.chunks_exact(CONTENT_BYTES));
+        let pieces =
+            sectors.as_chunks_mut::<SECTOR>().0.iter_mut().zip(content.as_chunks::<CONTENT_BYTES>().0);
         for ((sector, piece), offset) in pieces.zip((offset..).step_by(SECTOR)) {
             sector[..CONTENT_BYTES].copy_from_slice(piece);
             sector[CONTENT_BYTES..].copy_from_slice(&stamp.encode(offset));
@@ -138,7 +139,8 @@ impl Layout {
     pub(super) fn clear_stale_sectors(self, sectors: &mut [u8], offset: u64) {
         // A file in its first use has no stale sectors.
         let Self::Stamped(SectorStamp { file, generation: generation @ 1.. }) = self else { return };
-        for (sector, offset) in sectors.chunks_exact_mut(SECTOR).zip((offset..).step_by(SECTOR)) {
+        for (sector, offset) in sectors.as_chunks_mut::<SECTOR>().0.iter_mut().zip((offset..).step_by(SECTOR))
+        {
             // A stamp of another file or of a later generation is a sign of damage, which must stay visible.
             if SectorStamp::decode(sector, offset)
                 .is_some_and(|old| old.file == file && old.generation < generation)

@@ -67,7 +67,7 @@ pub(super) fn load(disk: &dyn Disk, directory: &Path) -> Result<Option<Index>, L
 
 /// Durably replaces the file `newest`. It then names the segment that begins at `first`.
 pub(crate) fn store(disk: &dyn Disk, directory: &Path, first: Index) -> Result<(), LogError> {
-    let payload = postcard::to_stdvec(&first).expect("a number serialises, and a Vec takes every byte");
+    let payload = postcard::to_vec(&first).expect("a number serialises, and a Vec takes every byte");
     FILE.store(disk, directory, &payload).map_err(to_log_error)
 }
 

@@ -74,10 +74,10 @@ const KEY_WORK: u64 = 16;
 /// The lowest key above all reserved ones.
 const AFTER_RESERVED: &[u8] = b"\0quorate\x01";
 
-type Key = SmallVec<[u8; KEY_BYTES_INLINE]>;
+type Key = SmallVec<u8, KEY_BYTES_INLINE>;
 
 /// The hash of each key in a write. Most writes have only one key.
-type Hashes = SmallVec<[u64; 2]>;
+type Hashes = SmallVec<u64, 2>;
 
 /// The effect of an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -204,7 +204,7 @@ impl Store {
     #[inline]
     fn key_hashes(&self, write: &Write<'_>) -> Hashes {
         match mutation::plain_set(write) {
-            Some((key, _)) => Hashes::from_buf_and_len([self.map.hash(key), 0], 1),
+            Some((key, _)) => Hashes::from([self.map.hash(key)]),
             None => write.steps().map(|step| self.map.hash(step.key)).collect(),
         }
     }
@@ -213,7 +213,7 @@ impl Store {
     /// batch of up to [`AHEAD`] entries takes little longer than for one entry. Without prefetching, the
     /// processor would wait for memory at every entry.
     pub(crate) fn look_ahead<'a>(&self, entries: impl Iterator<Item = &'a Decoded<'a>> + Clone) {
-        let (mut changes, mut history_bytes) = (SmallVec::<[_; AHEAD]>::new(), 0);
+        let (mut changes, mut history_bytes) = (SmallVec::<_, AHEAD>::new(), 0);
         for entry in entries {
             let Effect::Write { write, hashes, .. } = &entry.effect else { continue };
             history_bytes += self.history_bytes(write);
@@ -226,7 +226,7 @@ impl Store {
 
     /// Prefetches the records of up to [`AHEAD`] keys that are about to be read.
     pub(crate) fn look_ahead_of_reads<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
-        let hashes: SmallVec<[_; AHEAD]> = keys.take(AHEAD).map(|key| self.map.hash(key)).collect();
+        let hashes: SmallVec<_, AHEAD> = keys.take(AHEAD).map(|key| self.map.hash(key)).collect();
         self.map.look_ahead(hashes.iter().map(|hash| (*hash, MapChange::Other)));
     }
 
@@ -349,7 +349,7 @@ impl Store {
     pub fn known(&self, at: &SessionSequence, write: &Write<'_>) -> Option<Result<Done, SessionError>> {
         // The session keeps a checksum of the bytes that the write has in its log entry. Encoding the write
         // again gives the same bytes, and so the same checksum.
-        let checksum = || crc32c::crc32c(&postcard::to_stdvec(write).expect("writes serialise"));
+        let checksum = || crc32c::crc32c(&postcard::to_vec(write).expect("writes serialise"));
         self.sessions.known(at, self.applied, checksum)
     }
 
@@ -382,8 +382,8 @@ impl Store {
     /// Removes all [users](user), because the store becomes part of another cluster, whose operators choose
     /// new ones.
     pub(crate) fn remove_users(&mut self) {
-        let keys: Vec<Key> = self.scan(&user::USERS_RANGE).map(|item| Key::from_slice(item.key)).collect();
-        for key in keys.into_iter().chain([Key::from_slice(quorate_protocol::shard::USERS_VERSION_KEY)]) {
+        let keys: Vec<Key> = self.scan(&user::USERS_RANGE).map(|item| Key::from(item.key)).collect();
+        for key in keys.into_iter().chain([Key::from(quorate_protocol::shard::USERS_VERSION_KEY)]) {
             let hash = self.map.hash(&key);
             self.remove(hash, &key);
         }
@@ -410,7 +410,7 @@ impl Store {
     pub(crate) fn scan_reverse<'a>(&'a self, range: &Range<'a>) -> impl Iterator<Item = Item<'a>> + use<'a> {
         let (start, end) = match range.end {
             RangeEnd::Open => (range.start, None),
-            RangeEnd::Before(end) => (range.start, Some(Key::from_slice(end))),
+            RangeEnd::Before(end) => (range.start, Some(Key::from(end))),
             RangeEnd::Prefix(prefix) => (range.start.max(prefix), after_prefix(prefix)),
         };
         self.map.descending(end.as_deref()).take_while(move |item| item.key >= start)
@@ -482,7 +482,7 @@ impl Store {
     }
 
     fn save(&mut self, key: &[u8], part: &impl Serialize) {
-        let value = postcard::to_stdvec(part).expect("the store's own data serialises");
+        let value = postcard::to_vec(part).expect("the store's own data serialises");
         self.put(self.map.hash(key), key, Record::plain(self.applied + self.offset, &value));
     }
 
@@ -510,7 +510,7 @@ impl Store {
 /// The lowest key above all that begin with `prefix`; none if there is no such key.
 fn after_prefix(prefix: &[u8]) -> Option<Key> {
     let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
-    let mut key = Key::from_slice(&prefix[..=last]);
+    let mut key = Key::from(&prefix[..=last]);
     key[last] += 1;
     Some(key)
 }

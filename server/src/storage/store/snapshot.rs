@@ -104,7 +104,7 @@ impl Snapshot {
     /// Records that the snapshot has read all keys up to `last`, and drops their saved states.
     fn read_through(&mut self, last: Key) {
         let read = self.aside.ascending(b"").take_while(|item| *item.key <= last[..]);
-        for key in read.map(|item| Key::from_slice(item.key)).collect::<Vec<_>>() {
+        for key in read.map(|item| Key::from(item.key)).collect::<Vec<_>>() {
             self.aside.remove(self.aside.hash(&key), &key);
         }
         self.cursor = Some(last);
@@ -120,7 +120,7 @@ pub struct EndedSnapshot(Option<Box<Snapshot>>, Option<sessions::Snapshot>);
 impl Store {
     /// Begins a snapshot of the current state. There is only one at a time: a running snapshot is discarded.
     pub(crate) fn begin_snapshot(&mut self) {
-        let last = self.map.descending(None).next().map(|item| Key::from_slice(item.key));
+        let last = self.map.descending(None).next().map(|item| Key::from(item.key));
         let (keys_left, bytes) = (self.map.len(), self.bytes());
         self.snapshot = Some(Snapshot { last, keys_left, bytes, ..Snapshot::default() }.into());
         self.sessions.begin_snapshot();
@@ -200,7 +200,7 @@ impl Store {
         drop(aside);
         snapshot.came = (passed == passed_max).then_some(0);
         if let Some(last) = last {
-            let last = Key::from_slice(last);
+            let last = Key::from(last);
             snapshot.read_through(last);
         }
         more

@@ -119,7 +119,7 @@ impl Manifest {
     }
 
     fn payload(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).expect("a manifest serialises, and a Vec takes every byte")
+        postcard::to_vec(self).expect("a manifest serialises, and a Vec takes every byte")
     }
 
     /// Checks that a backup has the checkpoint that it was made with, and returns its path and header.

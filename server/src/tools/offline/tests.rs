@@ -53,7 +53,7 @@ impl RacingDisk {
 
     /// Whether the disk changes a segment now. `left` is the number of such changes that are still to come.
     fn happens(&self, left: &AtomicUsize) -> bool {
-        let happens = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+        let happens = left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         self.happened.fetch_add(usize::from(happens.is_ok()), Ordering::Relaxed);
         happens.is_ok()
     }

@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
+use quorate_command_line::escapes::with_invisible_escaped;
 
 const NAME_FORMAT: &str = "%Y-%m-%dT%H%M%SZ";
 
@@ -31,7 +32,7 @@ pub(super) fn quoted(value: &[u8], full: bool) -> String {
     let shown = if full { value } else { &value[..value.len().min(SHOWN_BYTES)] };
     let mut text = String::from("\"");
     for chunk in shown.utf8_chunks() {
-        chunk.valid().escape_debug().for_each(|character| text.push(character));
+        text += &with_invisible_escaped(chunk.valid());
         chunk.invalid().iter().for_each(|byte| {
             let _ = write!(text, "\\x{byte:02x}"); // Writing to a String cannot fail.
         });
@@ -121,6 +122,7 @@ mod tests {
     fn what_is_no_text_is_escaped_and_what_is_long_is_cut() {
         assert_eq!(quoted("a\"é\n".as_bytes(), false), r#""a\"é\n""#);
         assert_eq!(quoted(b"\xff\x00a", false), r#""\xff\0a""#);
+        assert_eq!(quoted("हिन्दी\u{200b}".as_bytes(), false), r#""हिन्दी\u{200b}""#);
         let long = [b'x'; 70];
         assert!(quoted(&long, false).ends_with("x\"… (70 bytes)"));
         assert_eq!(quoted(&long, true).len(), 72);

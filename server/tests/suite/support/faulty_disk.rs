@@ -188,7 +188,10 @@ pub(crate) fn serve_if_told(fault: Fault) {
         faults.wait_hit();
         eprintln!("the disk has its fault");
     });
-    quorate_server::cli::run_with_disk(["quorate-server".into(), "--listen".into(), address], Arc::new(disk));
+    _ = quorate_server::cli::run_with_disk(
+        ["quorate-server".into(), "--listen".into(), address],
+        Arc::new(disk),
+    );
     // An exit code that no test has.
     process::exit(7);
 }

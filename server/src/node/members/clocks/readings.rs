@@ -70,7 +70,7 @@ impl From<Offset> for Interval {
 /// Where the median clock of the `voters` lies, of which only these `clocks` are known. A majority is ahead of any
 /// earlier time, and behind any later one. As two majorities share a member, the interval is never empty.
 pub(super) fn median(clocks: impl Iterator<Item = Interval>, voters: usize) -> Interval {
-    let mut clocks: SmallVec<[_; limits::REPLICAS_MAX as usize]> = clocks.collect();
+    let mut clocks: SmallVec<_, { limits::REPLICAS_MAX as usize }> = clocks.collect();
     clocks.sort_unstable_by_key(|interval| Reverse(interval.earliest));
     let earliest = clocks.get(voters / 2).map_or(Offset::MIN, |interval| interval.earliest);
     clocks.sort_unstable_by_key(|interval| interval.latest);

@@ -89,7 +89,7 @@ impl Contents {
         if !length.contains(&payload.len()) || !payload.len().is_multiple_of(TERM_BYTES) {
             return Err(BlockProblem::Length(payload.len()));
         }
-        for pair in payload.chunks_exact(TERM_BYTES) {
+        for pair in payload.as_chunks::<TERM_BYTES>().0 {
             let (first, term) = (u64_at(pair, 0), u64_at(pair, 8));
             let (first_before, term_before) = self.terms.last().copied().unwrap_or((0, 0));
             if first <= first_before || term <= term_before {
@@ -109,7 +109,7 @@ impl Contents {
         if self.keys > 0 || self.sessions > 0 || !self.members.is_empty() {
             return Err(BlockProblem::Members);
         }
-        for member in payload.chunks_exact(MEMBER_BYTES) {
+        for member in payload.as_chunks::<MEMBER_BYTES>().0 {
             let node = NodeId::try_from(member[0]).map_err(|_| BlockProblem::Members)?;
             if self.members.last().is_some_and(|last| last.node >= node) {
                 return Err(BlockProblem::Members);

@@ -48,7 +48,7 @@ pub(super) struct Slot {
 
 #[derive(Debug, Default)]
 pub(super) struct Leaf {
-    slots: SmallVec<[Slot; LEAF_KEYS_MAX]>,
+    slots: SmallVec<Slot, LEAF_KEYS_MAX>,
 }
 
 impl Leaf {

@@ -162,7 +162,7 @@ impl Map {
         });
         let found = found[..count].iter().filter_map(|(address, change)| Some((*(*address)?, change)));
         self.records.look_ahead(found.clone().map(|(address, _)| address));
-        let mut leaves = SmallVec::<[_; AHEAD]>::new();
+        let mut leaves = SmallVec::<_, AHEAD>::new();
         for (address, change) in found {
             match change {
                 MapChange::Set { content_bytes } if self.records.keeps_address(address, *content_bytes) => {}

@@ -286,7 +286,7 @@ impl Order {
     }
 
     fn add_leaf(&mut self, start: &[u8]) -> u32 {
-        let number = self.leaves.insert((Key::from_slice(start), Leaf::default()));
+        let number = self.leaves.insert((Key::from(start), Leaf::default()));
         self.starts.insert(start, number);
         number
     }
@@ -298,7 +298,7 @@ impl Order {
         if let Some(before) = before.filter(|before| self.slots(*before).len() <= MERGED_KEYS_MAX) {
             self.hand_over(records, leaf, 0..FILLED_KEYS - self.slots(before).len(), before);
             let start = records.key(self.slots(leaf)[0].address);
-            self.starts.remove(&mem::replace(&mut self.leaves[leaf].0, Key::from_slice(start)));
+            self.starts.remove(&mem::replace(&mut self.leaves[leaf].0, Key::from(start)));
             self.starts.insert(start, leaf);
         } else {
             let half = LEAF_KEYS_MAX / 2;

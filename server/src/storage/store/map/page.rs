@@ -259,7 +259,7 @@ impl Page {
                 bytes[at * *cell_bytes + header_bytes(*cell_bytes)..][..item.key.len()]
                     .copy_from_slice(item.key);
             }
-            Self::Large(records) => records[at].key = Key::from_slice(item.key),
+            Self::Large(records) => records[at].key = Key::from(item.key),
         }
         self.overwrite(at, item);
     }

@@ -57,7 +57,7 @@ impl Starts {
     pub(super) fn insert(&mut self, start: &[u8], leaf: u32) {
         let (number, at) = self.position(start);
         let branch = &mut self.root.entries[number].1;
-        branch.insert(at + 1, Key::from_slice(start), leaf);
+        branch.insert(at + 1, Key::from(start), leaf);
         if branch.entries.len() == BRANCH_LEAVES_MAX {
             let upper = Node::new(branch.entries.split_off(BRANCH_LEAVES_MAX / 2));
             branch.rebuild();
@@ -152,7 +152,7 @@ impl<T> Node<T> {
     /// Computes the prefix and all heads, and frees spare memory.
     fn rebuild(&mut self) {
         self.entries.shrink_to_fit();
-        self.prefix = Key::from_slice(self.common_prefix());
+        self.prefix = Key::from(self.common_prefix());
         self.heads = self.entries.iter().map(|(start, _)| head(start, self.prefix.len())).collect();
     }
 

@@ -37,7 +37,7 @@ impl ExpiryKey {
 #[derive(Debug, Default)]
 pub(super) struct Timeline {
     ends: BTreeMap<ExpiryKey, u32>,
-    runs: Pool<SmallVec<[ExpiryKey; RUN_MAX]>>,
+    runs: Pool<SmallVec<ExpiryKey, RUN_MAX>>,
     len: usize,
     /// The earliest expiry. It is cached, because every write needs it.
     earliest: Option<Timestamp>,

@@ -119,11 +119,8 @@ impl Store {
 
     fn stamp_old_keys(&mut self, Region { standing, counts, .. }: &mut Region) -> Outcome {
         let from = standing.unstamped.take().unwrap_or_default();
-        let mut keys: Vec<_> = self
-            .shared_from(&from, &standing.roster.prefix)
-            .take(TIDY_KEYS + 1)
-            .map(Key::from_slice)
-            .collect();
+        let mut keys: Vec<_> =
+            self.shared_from(&from, &standing.roster.prefix).take(TIDY_KEYS + 1).map(Key::from).collect();
         standing.unstamped = keys.split_off(keys.len().min(TIDY_KEYS)).pop().map(Key::into_vec);
         self.walked += keys.len() as u64;
         for key in keys {
@@ -147,7 +144,7 @@ impl Store {
             self.changes_after(region.tidied()).take_while(|(position, _)| *position <= through);
         let tombstones = changes.by_ref().take(TIDY_KEYS).filter(|(_, change)| change.is_tombstone);
         let tombstones: Vec<_> =
-            tombstones.map(|(at, change)| (at, Key::from_slice(change.key), change.stamp)).collect();
+            tombstones.map(|(at, change)| (at, Key::from(change.key), change.stamp)).collect();
         let reached = changes.next().map_or(through, |(next, _)| next - 1);
         drop(changes);
         region.standing.tidied = region.tidied().max(reached);
@@ -171,7 +168,7 @@ impl Store {
     /// Removes some of the region's reserved keys. Returns whether any are left.
     fn remove_stamps(&mut self) -> bool {
         let all = self.scan(&Range { start: ALL, end: RangeEnd::Prefix(ALL) });
-        let keys: Vec<_> = all.take(TIDY_KEYS).map(|item| Key::from_slice(item.key)).collect();
+        let keys: Vec<_> = all.take(TIDY_KEYS).map(|item| Key::from(item.key)).collect();
         self.walked += keys.len() as u64;
         keys.iter().for_each(|key| self.discard(key));
         self.get(STANDING_KEY).is_some() // It is the last of them.

@@ -65,7 +65,7 @@ impl SlotCopy {
     #[inline(never)]
     fn note_changed_key(&mut self, key: &[u8]) -> bool {
         let is_passed = self.next.as_deref().is_none_or(|next| key < next);
-        if is_passed && self.slots.has_key(key) && self.noted.insert(Key::from_slice(key)) {
+        if is_passed && self.slots.has_key(key) && self.noted.insert(Key::from(key)) {
             self.noted_bytes += note_bytes(key);
         }
         self.noted_bytes <= NOTED_BYTES_MAX
@@ -94,7 +94,7 @@ impl SlotCopy {
             // than it is copied would stay ahead of the cursor, and no hold would begin.
             let is_full = self.last.bytes.len() >= PAGE_BYTES;
             if at == PAGE_EXAMINES || is_full && item.record.revision < self.id().number {
-                return self.next = Some(Key::from_slice(item.key));
+                return self.next = Some(Key::from(item.key));
             }
             if is_full {
                 self.note_changed_key(item.key);

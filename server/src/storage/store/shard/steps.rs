@@ -142,7 +142,7 @@ impl Store {
         *ticket = Some(Ticket { id: *id, revision, seal: seal(&shard.standing.secret, revision) });
         shard.map.assign(slots, Owner { number: id.number, shard: *to });
         let departure = Departure { id: *id, slots: slots.clone(), to: *to, location, after };
-        let value = &postcard::to_stdvec(&departure).expect("a departure serialises");
+        let value = &postcard::to_vec(&departure).expect("a departure serialises");
         self.history.make_room(index, History::record_bytes(Departure::KEY, value.len()));
         self.history.record(
             index,
@@ -199,7 +199,7 @@ impl Store {
             }
             self.walked += 1;
             if slot_of(item.key).is_some_and(|slot| !standing.owned.contains(slot)) {
-                foreign.push(Key::from_slice(item.key));
+                foreign.push(Key::from(item.key));
             }
         }
         for key in foreign {

@@ -88,7 +88,7 @@ impl Progress {
     }
 
     fn payload(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).expect("numbers serialise")
+        postcard::to_vec(self).expect("numbers serialise")
     }
 }
 
@@ -117,7 +117,7 @@ impl EntryFile {
     }
 
     fn header(&self, source: Incarnation) -> Vec<u8> {
-        ENTRIES.encode(&postcard::to_stdvec(&(self, source)).expect("numbers serialise"))
+        ENTRIES.encode(&postcard::to_vec(&(self, source)).expect("numbers serialise"))
     }
 }
 

@@ -64,8 +64,7 @@ impl Hook for BackupDisk {
 
     fn around<T>(&self, call: Call<'_>, _: &Path, mut pass: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         let is_change = !matches!(call, Call::Read | Call::Lock);
-        if is_change && self.changes_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err()
-        {
+        if is_change && self.changes_left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err() {
             return Err(io::Error::other("killed"));
         }
         match call {
