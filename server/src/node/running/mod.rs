@@ -255,7 +255,9 @@ impl Running {
 
     fn step(&mut self, base: &mut Base, now: Time, input: Input<'_>) {
         if let Some(at) = self.promised.take() {
-            self.replica.was_held_up(now.saturating_sub(at));
+            let took = now.saturating_sub(at);
+            self.replica.was_held_up(took);
+            self.vitals.note_stored_vote(now, took, base.settings.election_timeout);
         }
         let leader = self.replica.leader();
         self.replica.step(now, input);

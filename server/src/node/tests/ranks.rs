@@ -57,6 +57,24 @@ fn a_node_that_has_waited_for_its_slow_disk_reports_it_at_once() {
 }
 
 #[test]
+fn a_node_reports_a_disk_that_was_slow_to_store_its_vote() {
+    for (took, is_reported) in [(SLOW / 2, false), (2 * SLOW, true)] {
+        let (mut world, leader, [fast, slow]) = cluster();
+        let before = term(&mut world, leader);
+        lose(&mut world, leader, LinkFault::NotListening);
+        while term(&mut world, fast) == before {
+            world.advance(HEARTBEAT);
+            world.deliver(slow);
+            world.deliver(fast);
+        }
+        world.deliver(slow);
+        world.now += took;
+        world.event(slow, Event::Tick);
+        assert_eq!(reporting(&mut world, ProblemKind::SlowDisk).contains(&slow), is_reported);
+    }
+}
+
+#[test]
 fn a_leader_whose_followers_are_all_slow_is_late_and_stays() {
     let (mut world, leader, followers) = cluster();
     let before = term(&mut world, leader);

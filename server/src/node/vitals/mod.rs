@@ -111,6 +111,15 @@ impl Monitor {
         }
     }
 
+    /// Reports a disk that was slow to store a vote. During an election, no sync of the log may show that.
+    #[cold]
+    pub(super) fn note_stored_vote(&mut self, now: Time, took: Time, election_timeout: Time) {
+        let sync = took / 2; // A vote has two copies (R5).
+        if sync > time_limit(election_timeout) {
+            self.slowness.note(now, problems::slow_disk(sync), REPORT_AFTER.saturating_sub(took));
+        }
+    }
+
     /// Forgets a replica whose connection has ended.
     pub(super) fn forget(&mut self, node: NodeId, replica: &mut Replica) {
         self.links.remove(&node);
