@@ -64,16 +64,16 @@ const EVENTS: &[&str] = &[
 ];
 
 const MUTANTS: [(Mutant, Option<u64>); 17] = [
-    (Mutant::ReleaseWithoutHold, Some(9)),
+    (Mutant::ReleaseWithoutHold, Some(14)),
     (Mutant::WriteCheckedOnlyOnArrival, Some(6)),
     (Mutant::ReadCheckedOnlyOnArrival, Some(3)),
-    (Mutant::FollowerReadsWithoutAsking, Some(0)),
-    (Mutant::FollowerReusesAnswer, Some(0)),
+    (Mutant::FollowerReadsWithoutAsking, Some(2)),
+    (Mutant::FollowerReusesAnswer, Some(2)),
     (Mutant::MovedNotRemembered, Some(10)),
-    (Mutant::OwnershipBeforeSession, Some(22)),
+    (Mutant::OwnershipBeforeSession, Some(25)),
     (Mutant::OffsetNotRaised, Some(4)),
-    (Mutant::PageLoadedOutOfOrder, Some(13)),
-    (Mutant::OldMoveExpected, Some(503)),
+    (Mutant::PageLoadedOutOfOrder, Some(15)),
+    (Mutant::OldMoveExpected, Some(598)),
     (Mutant::TargetAbortsFirst, Some(8)),
     (Mutant::MoveBeforeSweep, Some(3)),
     (Mutant::MapGrantsSlots, Some(3)),

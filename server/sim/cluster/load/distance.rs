@@ -28,7 +28,7 @@ const CAMPAIGN: Campaign = Campaign {
     seconds: 60,
     common_events: &[],
     events: || vec![KILLS, CUTS, TRANSFERS],
-    mutants: &[(Mutant::DistanceIgnored, Some(0)), (Mutant::DistanceTakenForQueue, Some(0))],
+    mutants: &[(Mutant::DistanceIgnored, Some(0)), (Mutant::DistanceTakenForQueue, Some(5))],
 };
 
 fn run(length: Moment) {
