@@ -115,7 +115,10 @@ impl Cluster {
     /// was replaced. If it raises n then, it cannot commit this change, and admits no disk until an operator
     /// takes the change back.
     fn has_disks_for_writes(&self, members: &MemberSet) -> bool {
-        let is_in_place = |member: &Member| self.machines[host_of(member.node)].member() == *member;
+        let is_in_place = |member: &Member| {
+            let host = host_of(member.node);
+            self.machines[host].member() == *member && !self.may_be_replaced(host)
+        };
         members.voters().filter(is_in_place).count() >= usize::from(members.quorums().quorum())
     }
 

@@ -12,6 +12,8 @@ use crate::sim::world::network::Host;
 use crate::sim::world::seed::{MILLISECOND, below, one_in};
 use crate::sim::world::tasks::{sleep, spawn};
 
+const SHORT_LOG_BYTES: u64 = 64 << 10;
+
 pub(super) async fn grow() {
     for host in cluster(|cluster| cluster.founders()..cluster.machines.len()) {
         let _operator = spawn(async move {
@@ -20,11 +22,22 @@ pub(super) async fn grow() {
                 sleep(100 * MILLISECOND).await;
             }
         });
+        let _pause = spawn(pause_load_if_log_is_short());
         wait("a node is not added", |cluster| {
             let known = &cluster.oracle.configurations;
             known.newest().votes(host) && known.is_settled()
         })
         .await;
+        cluster(|cluster| cluster.is_quiet = false);
+    }
+}
+
+/// If an operator keeps less log than is written during a checkpoint's transfer, a node can catch up only while the writes
+/// pause. With the default limit, it must catch up under load.
+async fn pause_load_if_log_is_short() {
+    if cluster(|cluster| cluster.plan.settings.log_retention_bytes) <= SHORT_LOG_BYTES {
+        sleep(cluster(|cluster| cluster.liveness_bound()) / 2).await;
+        cluster(|cluster| cluster.is_quiet = true);
     }
 }
 

@@ -243,17 +243,24 @@ impl Cluster {
         self.admitted_by(host).is_some_and(|index| self.machines[host].knows_members(index, &self.oracle))
     }
 
-    /// The entry that has made a node's present disk a member. `None` if there is none, or if another disk of
-    /// the node may still take its place: a log has that admission, or a leader may append it.
+    /// The entry that has made a node's present disk a member. `None` if there is none, or if it may be replaced.
     fn admitted_by(&self, host: Host) -> Option<Index> {
-        let (member, configurations) = (self.machines[host].member(), &self.oracle.configurations);
+        if self.may_be_replaced(host) {
+            return None;
+        }
+        self.oracle.configurations.admitted_by(self.machines[host].member())
+    }
+
+    /// Whether another disk of the node may still take the place of its present one: a log has that admission, or a
+    /// leader may append it.
+    pub(super) fn may_be_replaced(&self, host: Host) -> bool {
+        let member = self.machines[host].member();
         let sees_another = |(_, replica): (Host, &Replica)| {
             let seen = replica.follower(member.node).and_then(|progress| progress.incarnation);
             seen.is_some_and(|seen| seen != member.incarnation)
         };
-        let is_open =
-            self.replicas().any(sees_another) || configurations.may_replace(member, self.oracle.last());
-        configurations.admitted_by(member).filter(|_| !is_open)
+        self.replicas().any(sees_another)
+            || self.oracle.configurations.may_replace(member, self.oracle.last())
     }
 
     /// Whether the cluster survives if this node is harmed now.
