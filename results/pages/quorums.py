@@ -27,7 +27,7 @@ def failover_method(report: Report) -> str:
     """A caveat for a report whose clients had no site of their own."""
     if any(link.get("site") for case in report.data["plan"]["cases"] for link in case["links"]):
         return ""
-    return "In this report the clients were beside every node, so their way is added to that write, but not to the pause."
+    return "The measured clients were beside every node, so their way is added to that write, but not to the pause."
 
 
 def table(report: Report) -> str:
