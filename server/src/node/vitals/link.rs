@@ -99,8 +99,7 @@ impl Link {
     /// Whether messages wait on this link, and that matters beside the `sync` at its other end. A `single_write`
     /// that takes as long shows that the route has become longer.
     pub(super) fn has_queue(&self, now: Time, sync: Time, single_write: Time) -> bool {
-        self.delay(now)
-            > QUEUE_DELAY_MIN + single_write.max(self.round_trip_min.unwrap_or_default() + sync / 2)
+        self.delay(now) > QUEUE_DELAY_MIN + single_write.max(self.distance.unwrap_or_default() + sync / 2)
     }
 
     /// Whether this idle link has slowed down about as much as the `loaded` one. Then the routes have become longer, and
@@ -145,6 +144,15 @@ mod tests {
         assert_eq!(distance_after(Traffic::Idle, &[1, 2900, 1900, 900]), 1, "a pause");
         assert_eq!(distance_after(Traffic::Entries, &[1, 800, 810]), 1, "a queue");
         assert_eq!(distance_after(Traffic::Entries, &[800, 810, 5]), 5);
+    }
+
+    #[test]
+    fn a_route_that_has_become_longer_is_no_queue() {
+        let has_queue = |distance_ms| {
+            let link = Link { distance: Some(Time::from_millis(distance_ms)), ..link([1, 330]) };
+            link.has_queue(Time::ZERO, Time::ZERO, Time::ZERO)
+        };
+        assert!(has_queue(1) && !has_queue(320));
     }
 
     #[test]
