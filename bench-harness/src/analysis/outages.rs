@@ -66,7 +66,7 @@ fn way_saved_by_election(run: &Run) -> Option<Duration> {
     Some(case.longest_way_after_failover()?.saturating_sub(travelled))
 }
 
-/// The median write in the seconds that began after the longest stop. None if there is no such second.
+/// The median write in the later half of the seconds after the longest stop. None if there is no such second.
 fn p50_after_failover_us(run: &Run) -> Option<f64> {
     if run.ends_stopped() {
         return None;
@@ -78,5 +78,7 @@ fn p50_after_failover_us(run: &Run) -> Option<f64> {
         return if resumed_s < run.duration_s / 3.0 { WRITE_P50.of_at_least(1, run) } else { None };
     }
     let later = run.seconds.iter().skip(resumed_s.ceil() as usize).filter(|second| second.writes > 0);
-    median(&Vec::from_iter(later.map(|second| second.p50_us as f64)))
+    let medians = Vec::from_iter(later.map(|second| second.p50_us as f64));
+    // Over long links, the backlog of the failover takes seconds to drain.
+    median(&medians[medians.len() / 2..])
 }

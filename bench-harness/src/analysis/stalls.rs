@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use quorate_server::{NodeSet, NodeSettings};
-
 use crate::model::plan::{Action, Case, FaultTarget};
 use crate::model::report::{Report, Run};
+
+/// Nodes allow for a round trip of this length, whatever their election timeout is.
+const ROUND_TRIP_ALLOWED: Duration = Duration::from_secs(1);
 
 /// A run whose writes stopped for good, although enough nodes were left.
 pub(crate) struct Stall<'a> {
@@ -46,13 +47,13 @@ impl<'a> Stall<'a> {
         })
     }
 
-    /// The round trip that even the best placed of the other nodes needs to lead, if it exceeds the election timeout.
+    /// The round trip that even the best placed of the other nodes needs to lead, if it is more than nodes allow for.
     pub(crate) fn round_trip_beyond_timeout(&self) -> Option<Duration> {
         let Self { case, failed, .. } = self;
         let needed = case.replicas - case.node_losses(case.quorum);
         let others = (1..=case.replicas).filter(|node| !failed.contains(node));
         let round_trip = others.filter_map(|leader| case.quorum_round_trip(leader, needed, failed)).min()?;
-        let default = || NodeSettings::new(NodeSet::default()).election_timeout;
-        (round_trip >= case.leadership.election_timeout.unwrap_or_else(default)).then_some(round_trip)
+        let allowed = ROUND_TRIP_ALLOWED.max(case.leadership.election_timeout.unwrap_or_default());
+        (round_trip > allowed).then_some(round_trip)
     }
 }

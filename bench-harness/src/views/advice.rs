@@ -21,6 +21,12 @@ pub(super) fn choice(report: &Report) -> Paragraph {
     recommendation(report).into_iter().chain(stalls.flat_map(|stall| stalled(&stall))).collect()
 }
 
+/// Says of a report with one quorum if that did not survive a failure that it should.
+pub(super) fn stall(report: &Report) -> Option<Paragraph> {
+    let case = report.plan.cases.iter().find(|case| case.outage.is_some())?;
+    Some(stalled(&Stall::longest(report, case.replicas, case.quorum)?).into())
+}
+
 /// What was measured, and its cause.
 fn stalled(stall: &Stall<'_>) -> [String; 2] {
     let Stall { case, failed, seconds } = stall;

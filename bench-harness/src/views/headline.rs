@@ -72,8 +72,9 @@ fn conclusion(report: &Report, groups: &[Group<'_>]) -> Vec<Paragraph> {
         Question::Quorums | Question::Receipts => {
             [advice::choice(report)].into_iter().chain(apart(advice::risks(report))).collect()
         }
-        Question::Speed => answer::lines(groups)
-            .filter_map(|line| scale::rebalance(&line.row))
+        Question::Speed => advice::stall(report)
+            .into_iter()
+            .chain(answer::lines(groups).filter_map(|line| scale::rebalance(&line.row)))
             .chain(apart(rate(groups)))
             .collect(),
         Question::Reads => reads::conclusion(groups),

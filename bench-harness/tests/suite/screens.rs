@@ -240,7 +240,7 @@ fn the_advice_promises_no_failover_that_has_failed_and_names_the_cause() {
     for (outage, node, far, cause) in [
         (Outage::LeaderDown, 1, "600ms", timeout),
         (Outage::FollowerDown, 2, "600ms", timeout),
-        (Outage::LeaderDown, 1, "149ms", "No emulated delay explains that"),
+        (Outage::LeaderDown, 1, "450ms", "No emulated delay explains that"),
     ] {
         let report = stalled(outage, far);
         let measured = format!("no write succeeded for 4.90 s after node {node} had failed");
@@ -249,6 +249,14 @@ fn the_advice_promises_no_failover_that_has_failed_and_names_the_cause() {
             assert!(!text.contains(PROMISE) && text.contains(&measured) && text.contains(cause), "{text}");
         }
     }
+}
+
+#[test]
+fn a_report_with_one_quorum_names_a_failed_failover_too() {
+    let mut report = stalled(Outage::LeaderDown, "600ms");
+    report.plan.cases.retain(|case| case.quorum == 2);
+    report.runs.retain(|run| run.case.quorum == 2);
+    assert!(words(&report, false).contains("so raise the nodes' --election-timeout-ms"));
 }
 
 #[test]

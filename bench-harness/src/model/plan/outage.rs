@@ -93,7 +93,9 @@ impl Outage {
         // Where writes stop, the run ends only when its last call has timed out.
         let deadline = election_time(usual);
         let in_flight = usual.load.in_flight.max(in_flight_after_failover(usual));
-        let load = Load { duration, warmup: Duration::ZERO, deadline, in_flight, ..usual.load.clone() };
+        // The delays begin with the load. A failure before the first answers would meet links that seem to have stalled.
+        let warmup = 4 * usual.link_delay_max();
+        let load = Load { duration, warmup, deadline, in_flight, ..usual.load.clone() };
         Case { outage: Some(self), faults, load, ..usual.clone() }
     }
 }
