@@ -12,8 +12,9 @@ use crate::replica::Time;
 const QUEUE_DELAY_MIN: Time = Time::from_millis(25);
 
 /// What else a link carries.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Traffic {
+    #[default]
     Idle,
     Entries,
 }
@@ -33,6 +34,8 @@ pub(super) struct Link {
     pub(super) distance: Option<Time>,
     /// When the present series of longer round trips on an idle link began to arrive.
     longer_since: Option<Time>,
+    /// What the link carried during the last round trip.
+    traffic: Traffic,
     pub(super) probe: BandwidthProbe,
 }
 
@@ -51,7 +54,7 @@ impl Link {
             return;
         }
         self.awaited = (asked < self.last_question).then(|| self.last_question.min(asked + ASK_EVERY));
-        (self.answered, self.round_trip) = (now, now.saturating_sub(asked));
+        (self.answered, self.round_trip, self.traffic) = (now, now.saturating_sub(asked), traffic);
         self.note_distance(asked, traffic);
         self.round_trip_min =
             Some(self.round_trip_min.map_or(self.round_trip, |shortest| shortest.min(self.round_trip)));
@@ -99,7 +102,9 @@ impl Link {
     /// Whether messages wait on this link, and that matters beside the `sync` at its other end. A `single_write`
     /// that takes as long shows that the route has become longer.
     pub(super) fn has_queue(&self, now: Time, sync: Time, single_write: Time) -> bool {
-        self.delay(now) > QUEUE_DELAY_MIN + single_write.max(self.distance.unwrap_or_default() + sync / 2)
+        // Answers to reads can fill a link that carries no entries, and its distance then includes their queue.
+        let unloaded = if self.traffic == Traffic::Entries { self.distance } else { self.round_trip_min };
+        self.delay(now) > QUEUE_DELAY_MIN + single_write.max(unloaded.unwrap_or_default() + sync / 2)
     }
 
     /// Whether this idle link has slowed down about as much as the `loaded` one. Then the routes have become longer, and
@@ -147,12 +152,13 @@ mod tests {
     }
 
     #[test]
-    fn a_route_that_has_become_longer_is_no_queue() {
-        let has_queue = |distance_ms| {
-            let link = Link { distance: Some(Time::from_millis(distance_ms)), ..link([1, 330]) };
+    fn entries_on_a_route_that_has_become_longer_are_no_queue() {
+        let has_queue = |traffic, distance_ms| {
+            let link = Link { distance: Some(Time::from_millis(distance_ms)), traffic, ..link([1, 330]) };
             link.has_queue(Time::ZERO, Time::ZERO, Time::ZERO)
         };
-        assert!(has_queue(1) && !has_queue(320));
+        assert!(has_queue(Traffic::Entries, 1) && !has_queue(Traffic::Entries, 320));
+        assert!(has_queue(Traffic::Idle, 320), "reads may fill the link");
     }
 
     #[test]
