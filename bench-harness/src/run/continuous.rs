@@ -169,6 +169,7 @@ impl Stage {
         if let Some(tally) = tally {
             // On a busy machine, this thread may sleep past both a fault and the end.
             if !context.interrupt.requested() {
+                tally.sampler.sample_if_due(since).await;
                 self.inject_due_faults(tally, control, since, context.seed).await?;
             }
             tally.notes.iter().for_each(|notes| notes.journal().end_phase(Instant::now()));
