@@ -355,25 +355,34 @@ fn a_write_that_finds_its_sessions_window_full_says_that_too_many_are_in_flight(
 
 #[test]
 fn after_a_failover_writes_that_may_have_happened_wait_for_a_place_although_new_ones_are_refused() {
-    let (old, new) = (Fake::start(), Fake::with_in_flight_max(1));
-    let client = patient([&old.address, &new.address]).when_full(WhenFull::Refuse).connect().unwrap();
-    let script = thread::spawn(move || {
-        let [mut old, mut new] = [old, new].map(|server| server.peer());
-        old.answer_next(value(1, b"v"));
-        old.open_session(9);
-        let places = [old.write().1, old.write().1];
-        old.close();
-        for index in [20, 21] {
-            let (id, place) = new.write();
-            assert!(places.contains(&place), "it is sent again under its number");
-            new.answer(id, written(index));
+    let sim = Simulation::start();
+    let old = sim.script(async |connection| {
+        if connection.number == 0 {
+            connection.welcome().await.answer_next(value(1, b"v")).await;
+            connection.answer_next(written(9)).await;
+            let _unanswered = (connection.request().await, connection.request().await);
         }
     });
+    let new = sim.script(async |connection| {
+        Timer::after(Duration::from_millis(10)).await; // So the read goes to the other server.
+        connection.welcome_with_in_flight_max(1).await.serve(success).await;
+    });
+    let client = patient([old.address(), new.address()]).when_full(WhenFull::Refuse).connect().unwrap();
     // The pings of this read connect to both servers, so that the client knows their limits on calls in flight.
-    block_on(client.get("a").consistency(Consistency::Local)).unwrap();
-    let (first, second) = in_time(zip(client.set("a", "1"), client.set("b", "2")));
+    sim.run(client.get("a").consistency(Consistency::Local)).unwrap();
+    sim.sleep(Duration::from_millis(100));
+    assert_eq!(new.open_connections(), 1);
+
+    let (first, second) = sim.run(zip(client.set("a", "1"), client.set("b", "2")));
     first.and(second).unwrap();
-    script.join().unwrap();
+    for number in [1, 2] {
+        let has_number = |operation: &Operation<'_>| matches!(operation, Operation::Write { options, .. } if options.session.is_some_and(|place| place.sequence == number));
+        assert_eq!(
+            [old.count(has_number), new.count(has_number)],
+            [1, 1],
+            "it is sent again under its number"
+        );
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::thread;
 
 use crate::support::{
-    Addresses, PROGRAM, Raw, Server, client, command, hello, node, replica_hello, wait_for,
+    Addresses, PATIENCE, PROGRAM, Raw, Server, client, command, hello, node, replica_hello, wait_for,
 };
 use quorate_protocol::entry::{self, Payload};
 use quorate_protocol::handshake::{Hello, HelloRefusal, MAGIC, ReplicaHello, ReplicaIdentity, Reply, Role};
@@ -89,7 +89,8 @@ impl Follower {
     /// Starts the follower. Also returns the connection on which the test sends it the leader's messages.
     fn start() -> (Self, Raw) {
         let pair = Pair::new();
-        let server = pair.start(2, &[]);
+        // A follower whose disk counts as stalled drops entries, and this leader never sends them again.
+        let server = pair.start(2, &["--disk-stall-ms", "29000"]);
         let address = pair.addresses.peer(2);
         let (mut link, cluster) = wait_for("the follower", || introduce(Raw::try_connect(address)?));
         link.send(&framed(&PeerMessage::Stored(cluster)));
@@ -105,7 +106,9 @@ impl Follower {
 
     /// The follower's last entry, and its last applied entry.
     fn progress(&self) -> (Index, Index) {
-        let status = smol::block_on(client(self.pair.addresses.client(2)).status(false)).unwrap();
+        // A node answers nothing while it stores its term, which takes seconds on a busy disk.
+        let client = client(self.pair.addresses.client(2)).with_deadline(PATIENCE);
+        let status = smol::block_on(client.status(false)).unwrap();
         (status.view().last, status.view().applied)
     }
 }

@@ -124,8 +124,13 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) async fn welcome(&self) -> &Self {
+        self.welcome_with_in_flight_max((1 << 16) - 1).await
+    }
+
+    /// Names this limit on the client's calls in flight. One more slot is for the client's liveness pings.
+    pub(crate) async fn welcome_with_in_flight_max(&self, calls: u32) -> &Self {
         let _hello = self.frame().await;
-        self.endpoint.send(&Reply::Welcome(welcome(node_at(self.server.port.get()), 1 << 16)));
+        self.endpoint.send(&Reply::Welcome(welcome(node_at(self.server.port.get()), calls + 1)));
         self
     }
 
