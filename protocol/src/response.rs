@@ -321,7 +321,7 @@ pub enum SessionError {
 #[doc(alias = "write blocker")]
 pub enum Obstacle {
     /// The disk has no room for the log, or for the next checkpoint. At a leader, this may be the disk of a
-    /// follower that writes need: the leader's [`Health`](crate::health::Health) names it.
+    /// follower that writes need: the leader's [`Health`](crate::health::Health) or [`Status`] names it.
     #[error("the disk is full: free some space at the node that 'quorate status' names, or delete keys")]
     DiskFull,
     /// The store has reached its memory limit. The node still accepts deletes.

@@ -59,7 +59,7 @@ pub struct Vitals {
     pub is_overloaded: bool,
     /// The rank with which the sender may go on leading, and the load at which that exception was made.
     pub excuse: Option<(Rank, u64)>,
-    /// How long the sender's recent disk syncs took.
+    /// How long the sender's recent disk syncs took, or its last one if that was slow.
     pub sync: Duration,
     /// The sender's memory limit.
     pub memory_bytes_max: u64,

@@ -381,7 +381,7 @@ fn wait_for_checkpoints(cluster: &Cluster, after: u64) {
     }
 }
 
-/// Checks that checkpoints of the same index are equal byte by byte. All replicas make checkpoints at the
+/// Checks that checkpoints of the same index are equal byte by byte. At n = m, all replicas make checkpoints at the
 /// same indexes, but skip those that are due while they still write one. So two replicas have a common index
 /// after some time.
 fn assert_checkpoints_agree(cluster: &Cluster) {
@@ -407,7 +407,7 @@ fn assert_checkpoints_agree(cluster: &Cluster) {
 
 #[test]
 fn killed_nodes_recover_from_checkpoint_and_log_and_their_checkpoints_are_alike() {
-    let (mut cluster, _directory) = start_with(2, &["--segment-mib", "4", "--checkpoint-mib", "1"]);
+    let (mut cluster, _directory) = start_with(3, &["--segment-mib", "4", "--checkpoint-mib", "1"]);
     let load = Load::start(&cluster, 4000);
     for _ in 0..3 {
         let newest = (1..=3).map(|node| status(&cluster, node).view().checkpoint);

@@ -4,7 +4,7 @@ use quorate_protocol::entry::Payload;
 use quorate_protocol::extension::Timestamp;
 use quorate_protocol::handshake::ReplicaIdentity;
 use quorate_protocol::peer::PeerMessage;
-use quorate_protocol::response::{Outcome, Refusal};
+use quorate_protocol::response::{Obstacle, Outcome, Refusal};
 use quorate_protocol::shard::ShardId;
 use quorate_protocol::{Index, Member, NodeId, NodeSet};
 
@@ -17,7 +17,7 @@ use super::operation::Operation;
 use super::requester::Requester;
 use super::settings::NodeSettings;
 use super::storage::Storage;
-use crate::replica::{ProposeError, Replica, Time};
+use crate::replica::{Progress, ProposeError, Replica, Time};
 use crate::storage::log::{Durable, LogEvent};
 
 /// The parts of a node that need no replica.
@@ -171,6 +171,9 @@ impl Base {
     pub(super) fn refusal(&self, replica: &Replica, error: ProposeError) -> Refusal {
         match error {
             ProposeError::NotLeader => self.members.not_leader(replica),
+            ProposeError::NoQuorum { have, .. } if are_others_full(replica, have) => {
+                Obstacle::DiskFull.into()
+            }
             ProposeError::NoQuorum { have, need } => Refusal::NoQuorum { have, need },
             ProposeError::Overloaded => Refusal::Overloaded(error.to_string()),
             ProposeError::HandingOver | ProposeError::JustElected => Refusal::NotReady(error.to_string()),
@@ -186,6 +189,13 @@ impl Base {
     pub(super) fn is_failing(&self) -> bool {
         self.error.is_some() || self.has_failed
     }
+}
+
+/// Whether all voters but the `reachable` ones are connected, and take no entries because their disks are full.
+fn are_others_full(replica: &Replica, reachable: u8) -> bool {
+    let is_full = |progress: &Progress| progress.connected && progress.obstacle == Some(Obstacle::DiskFull);
+    let full = replica.followers().filter(|(_, progress)| progress.voting && is_full(progress)).count();
+    full > 0 && usize::from(reachable) + full >= replica.voting_nodes().len()
 }
 
 /// What writes, reads and administration borrow from a running node, for one step of an iteration.

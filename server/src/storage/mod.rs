@@ -5,9 +5,11 @@
 //! - [`checkpoint`]: snapshots of the store, which let the log drop old entries.
 //! - [`directory`]: the identity, the vote and the other small files of a data directory.
 //! - [`disk`]: the file system, behind traits that tests replace.
+//! - `stagger`: gives each node's segments and checkpoints other lengths, so that the nodes do not stall together.
 
 pub mod checkpoint;
 pub mod directory;
 pub mod disk;
 pub mod log;
+pub(crate) mod stagger;
 pub mod store;

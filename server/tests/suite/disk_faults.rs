@@ -424,7 +424,7 @@ fn with_a_followers_disk_full_a_quorum_of_all_refuses_writes_until_there_is_room
     let cluster = Cluster::start(3, 3);
     cluster.disk(3).begin(Fault::Full);
     let (refusal, _) = cluster.set_until_refused();
-    assert_eq!(refusal, Refusal::NoQuorum { have: 2, need: 3 });
+    assert_eq!(refusal, Refusal::Blocked(Obstacle::DiskFull));
     cluster.disk(3).assert_hit();
     cluster.wait_follower_obstacle(3, Some(Obstacle::DiskFull));
     block_on(cluster.client(1).get("first")).unwrap();

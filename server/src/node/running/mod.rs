@@ -381,6 +381,7 @@ impl Running {
         };
         self.moves.progress.notice(base, now, has_caught_up);
         if !base.is_failing() {
+            base.storage.stagger(&self.replica);
             base.storage.keep_room(now, &self.replica, base.members.identity(), effects);
         }
         let context = &mut Context { now, replica: &mut self.replica, base };

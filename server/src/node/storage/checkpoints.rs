@@ -13,6 +13,7 @@ use crate::replica::{Membership, Replica, Time};
 use crate::storage::checkpoint::{self, BlockPace, CheckpointEvent, CheckpointHeader};
 use crate::storage::directory::Identity;
 use crate::storage::log::LogCommand;
+use crate::storage::stagger::Stagger;
 use crate::support::mutant::{Mutant, is_on};
 
 pub(crate) use interval::CheckpointInterval;
@@ -42,11 +43,13 @@ const PADDING_FACTOR_MAX: u64 = 16;
 /// The stamps of the log's sectors add a byte to this many.
 const BYTES_PER_STAMP_BYTE: u64 = 63;
 
-/// Decides when a checkpoint is due. As long as the entries make them due, all replicas take checkpoints at the same
-/// indexes, and the checkpoint files can be compared.
+/// Decides when a checkpoint is due.
 #[derive(Debug)]
 pub(crate) struct Checkpoints {
     pub(super) interval: CheckpointInterval,
+    pub(super) stagger: Stagger,
+    /// Whether the log reaches back before the newest checkpoint. The next one removes that history.
+    pub(super) has_history: bool,
     /// Bytes of entries applied since the last checkpoint was due. Their extra work counts, too, as a start repeats it.
     bytes_since: u64,
     /// The size of the store in bytes when the last checkpoint was due.
@@ -96,6 +99,8 @@ impl Checkpoints {
     pub(crate) fn new(interval_bytes: u64, newest: Index, store_bytes: u64) -> Self {
         Self {
             interval: CheckpointInterval::new(interval_bytes),
+            stagger: Stagger::NONE,
+            has_history: true,
             bytes_since: 0,
             store_bytes_then: store_bytes,
             store_bytes_min: store_bytes,
@@ -157,12 +162,10 @@ impl Checkpoints {
             self.exempt_delete(entry_bytes as u64, work, self.store_bytes_min - store_bytes);
             self.store_bytes_min = store_bytes;
         }
-        let due_bytes = self.interval.entry_bytes.max(self.store_bytes_then.min(store_bytes));
-        if self.bytes_since - self.deleting_bytes < due_bytes {
+        if !self.is_due(store_bytes) {
             return false;
         }
-        // The count restarts even while an earlier checkpoint is being written. Otherwise the index of the
-        // next checkpoint would depend on the speed of the disk.
+        // The count restarts even while an earlier checkpoint is being written, so that the node keeps its turn.
         self.count_from(store_bytes);
         // The newest checkpoint may come from the leader, and contain entries that are not applied here yet.
         // A checkpoint with a lower index would be useless, because the log may lack the entries after it.
@@ -172,6 +175,14 @@ impl Checkpoints {
         }
         self.begin(index);
         true
+    }
+
+    fn is_due(&self, store_bytes: u64) -> bool {
+        let bytes = self.bytes_since - self.deleting_bytes;
+        let interval = self.interval.entry_bytes.max(self.store_bytes_then.min(store_bytes));
+        let cut = if self.has_history { Stagger::narrow_cut } else { Stagger::wide_cut };
+        // The first test spares most entries the division.
+        bytes >= interval / 2 && bytes >= interval - cut(self.stagger, interval)
     }
 
     fn exempt_delete(&mut self, entry_bytes: u64, work: u64, removed_bytes: u64) {
@@ -224,7 +235,7 @@ impl Checkpoints {
     }
 
     /// Begins a checkpoint before one is due, unless another is under way. Returns whether it has begun. The
-    /// count of bytes continues, because the regular checkpoints must have the same indexes on all replicas.
+    /// count of bytes continues, so that the node keeps its turn for the regular checkpoints.
     fn begin_early(&mut self, index: Index) -> bool {
         // The newest checkpoint may come from another replica and contain later entries. A checkpoint with
         // fewer entries would be useless. It could not even be finished if the received checkpoint replaces

@@ -4,6 +4,8 @@
 //! answer comes for a while, the disk counts as stalled. After a longer limit the node stops, because it
 //! cannot know which entries such a disk will hold.
 //!
+//! A log that has reached the node's own quota waits only until the node has freed space. That counts as a slow disk.
+//!
 //! If the process was paused, the pause must not count as waiting for the disk. So each tick adds at most a
 //! fixed time to the measured wait.
 
@@ -11,11 +13,14 @@ use quorate_protocol::Index;
 use quorate_protocol::response::Obstacle;
 
 use crate::replica::Time;
-use crate::storage::log::{Durable, LogCommand, LogEvent};
+use crate::storage::log::{Durable, LogCommand, LogEvent, Shortage};
 
 /// How long the disk may stay full before the node removes older checkpoints. By then, the log has tried
 /// several times to write, and its old segments were removed.
 const FULL_DISK_GRACE_PERIOD: Time = Time::from_secs(1);
+
+/// How long the log may wait for its quota before the disk counts as full. Writes have slowed down long before.
+const QUOTA_WAIT_MAX: Time = Time::from_secs(30);
 
 /// An idle disk gets no chance to show that it has recovered. So a sync counts only for this long.
 const SYNC_TIME_VALID_FOR: Time = Time::from_secs(10);
@@ -27,10 +32,12 @@ type AwaitedCommand = (u64, Index);
 /// What the node knows about its disk from the answers of the log.
 #[derive(Debug, Default)]
 pub(crate) struct DiskWatch {
-    /// Whether the log waits for disk space, or for another resource such as file descriptors.
-    is_blocked: bool,
-    /// Whether the log waits for disk space.
-    is_full: bool,
+    /// What the log waits for, if anything.
+    shortage: Option<Shortage>,
+    /// Whether the node can raise the log's quota by itself.
+    pub(super) will_free_space: bool,
+    /// How long the log has waited for that; `None` unless it does.
+    quota_wait: Option<Time>,
     is_stalled: bool,
     awaited: Option<AwaitedCommand>,
     /// How long the node has waited for an answer of the log. The wait begins with the log's last answer, or
@@ -76,11 +83,12 @@ impl DiskWatch {
             }
             LogEvent::Truncated { generation, after } => (*generation, *after),
             LogEvent::Blocked(error) => {
-                (self.is_blocked, self.is_full) = (true, error.is_disk_full());
+                self.shortage = error.shortage();
+                self.quota_wait = (self.shortage == Some(Shortage::Quota)).then_some(Time::ZERO);
                 return;
             }
             LogEvent::Resumed => {
-                (self.is_blocked, self.is_full) = (false, false);
+                (self.shortage, self.quota_wait) = (None, None);
                 return;
             }
             LogEvent::Dropped { .. } => return self.full = Time::ZERO,
@@ -97,21 +105,33 @@ impl DiskWatch {
     pub(super) fn tick(&mut self, now: Time, tick_max: Time, is_at_work: bool) -> Time {
         let passed = now.saturating_sub(std::mem::replace(&mut self.ticked, now)).min(tick_max);
         self.silent = match self.awaited {
-            Some(_) if !self.is_blocked || is_at_work => self.silent + passed,
+            Some(_) if self.shortage.is_none() || is_at_work => self.silent + passed,
             _ => Time::ZERO,
         };
-        self.full = if self.is_full { self.full + passed } else { Time::ZERO };
+        self.full = if self.is_full() { self.full + passed } else { Time::ZERO };
+        self.quota_wait = self.quota_wait.map(|wait| wait + passed);
         self.silent
+    }
+
+    pub(super) fn waits_for_quota(&self) -> bool {
+        self.quota_wait.is_some()
+    }
+
+    /// Ends the wait for the quota if it has lasted too long, or if the node cannot free space. The disk then counts as
+    /// full. Returns whether the wait has just ended in this way.
+    pub(super) fn give_up_quota_wait(&mut self) -> bool {
+        self.quota_wait.take_if(|wait| *wait >= QUOTA_WAIT_MAX || !self.will_free_space).is_some()
     }
 
     /// How long a sync takes now. A single slow one counts only while it lasts.
     pub(crate) fn sync_time(&self, now: Time) -> Time {
-        let recent = if now < self.synced + SYNC_TIME_VALID_FOR {
-            self.syncs[0].min(self.syncs[1])
-        } else {
-            Time::ZERO
-        };
-        recent.max(self.silent)
+        let recent = self.last_sync_time(now).min(self.syncs[0]);
+        recent.max(self.silent).max(self.quota_wait.unwrap_or_default())
+    }
+
+    /// How long the last sync took; zero if that was long ago.
+    pub(crate) fn last_sync_time(&self, now: Time) -> Time {
+        if now < self.synced + SYNC_TIME_VALID_FOR { self.syncs[1] } else { Time::ZERO }
     }
 
     /// Sets whether the disk counts as stalled. Returns whether that has changed.
@@ -121,7 +141,7 @@ impl DiskWatch {
 
     /// Whether the disk has no room for the log.
     pub(super) fn is_full(&self) -> bool {
-        self.is_full
+        matches!(self.shortage, Some(Shortage::Quota | Shortage::DiskSpace))
     }
 
     /// Whether the disk has been full for so long that the log cannot make enough room by itself.
@@ -133,7 +153,7 @@ impl DiskWatch {
     pub(crate) fn obstacle(&self) -> Option<Obstacle> {
         match self {
             Self { is_stalled: true, .. } => Some(Obstacle::DiskStalled),
-            Self { is_blocked: true, .. } => Some(Obstacle::DiskFull),
+            Self { shortage: Some(_), quota_wait: None, .. } => Some(Obstacle::DiskFull),
             _ => None,
         }
     }

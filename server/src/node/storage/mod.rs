@@ -24,7 +24,8 @@ use super::settings::NodeSettings;
 use super::transfer_worker::Installed;
 use crate::replica::{Recovered, Replica, Time};
 use crate::storage::directory::Identity;
-use crate::storage::log::{Durable, LogCommand, LogCounters, LogEvent, LogReader};
+use crate::storage::log::{Durable, LogCommand, LogCounters, LogEvent, LogReader, Shortage};
+use crate::storage::stagger::Stagger;
 use crate::storage::store::{Applied, Store};
 use disk_watch::DiskWatch;
 use memory::MemoryLimit;
@@ -53,6 +54,8 @@ pub(super) struct Storage {
     pub(super) retention_bytes: u64,
     /// See [`NodeSettings::checkpoint_keeps_up`].
     checkpoint_keeps_up: bool,
+    /// See [`NodeSettings::disk_stall`].
+    disk_stall: Time,
     /// This node has asked the log to drop all entries below this index.
     dropped_before: Index,
     /// The followers for which a checkpoint file is open, because it is being sent to them.
@@ -89,6 +92,7 @@ impl Storage {
             checkpoints,
             retention_bytes: settings.log_retention_bytes,
             checkpoint_keeps_up: settings.checkpoint_keeps_up,
+            disk_stall: settings.disk_stall,
             dropped_before: 0,
             sending: NodeSet::default(),
             receivers: NodeSet::default(),
@@ -117,6 +121,14 @@ impl Storage {
         self.has_keys && !self.waits_for_checkpoint()
     }
 
+    /// Lets this node begin segments and checkpoints at other moments than the other voters.
+    pub(super) fn stagger(&mut self, replica: &Replica) {
+        let stagger = Stagger::new(replica.node(), replica.voting_nodes(), replica.quorums().quorum());
+        self.reader.set_stagger(stagger);
+        self.checkpoints.stagger = stagger;
+        self.checkpoints.has_history = self.reader.first() <= self.checkpoints.newest();
+    }
+
     /// Gives the log a command, and expects its answer.
     pub(super) fn write_log(&mut self, command: LogCommand, effects: &mut impl Effects) {
         self.disk.asked(&command);
@@ -137,15 +149,32 @@ impl Storage {
         match event {
             LogEvent::Durable(durable) => return Ok(Some(durable)),
             LogEvent::Truncated { .. } | LogEvent::Dropped { .. } => {}
-            LogEvent::Blocked(error) => {
-                tracing::error!(
+            LogEvent::Blocked(error) => match error.shortage() {
+                Some(Shortage::Quota) if self.disk.will_free_space => {
+                    tracing::warn!("writes wait while this node frees disk space: {error}");
+                }
+                Some(Shortage::Quota) => self.bound_quota_wait(),
+                Some(Shortage::DiskSpace) => tracing::error!(
                     "no free space for the log, so writes are refused: free some disk space ({error})"
-                );
-            }
+                ),
+                _ => tracing::error!(
+                    "the log cannot write, so writes are refused: raise this process's limits of open files or \
+                     memory ({error})"
+                ),
+            },
             LogEvent::Resumed => tracing::info!("the log has free space for writes again"),
             LogEvent::Failed(error) => return Err(error.into()),
         }
         Ok(None)
+    }
+
+    fn bound_quota_wait(&mut self) {
+        if self.disk.give_up_quota_wait() {
+            tracing::error!(
+                "no free space for the log beside the next checkpoint, so writes are refused: {}",
+                self.space_advice()
+            );
+        }
     }
 
     /// Detects a disk that hangs. Such a disk reports no error: its answers come late or never.
@@ -156,6 +185,7 @@ impl Storage {
         if silent >= settings.disk_timeout {
             return Err(NodeError::DiskTimeout(silent));
         }
+        self.bound_quota_wait();
         if self.disk.set_stalled(silent >= settings.disk_stall) {
             match silent >= settings.disk_stall {
                 true => tracing::error!(

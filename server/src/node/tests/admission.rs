@@ -1,7 +1,5 @@
 //! Tests of admissions while a disk is full (R26).
 
-use std::io;
-
 use quorate_protocol::entry::MembershipChange;
 use quorate_protocol::response::Obstacle;
 
@@ -15,9 +13,7 @@ fn replaced(admits_replaced: bool) -> World {
     let mut world = World::with(3, 2, |settings| settings.admits_replaced = admits_replaced).form();
     world.ask(1, set("a", "1"));
     world.replace(2);
-    let full =
-        LogError::Io { operation: "write", file: "log".into(), source: io::ErrorKind::StorageFull.into() };
-    world.event(1, Event::Log(LogEvent::Blocked(full)));
+    world.event(1, super::disks::log_is_full());
     world.meet_all();
     world.settle();
     world
@@ -98,9 +94,7 @@ fn an_admission_is_answered_once_the_newcomer_knows_that_it_votes() {
 fn a_leader_whose_disk_is_full_refuses_a_session_only_for_now_if_another_is_to_lead() {
     let (mut world, leader) = World::elected(3, 2);
     world.ask(leader, set("a", "1"));
-    let full =
-        LogError::Io { operation: "write", file: "log".into(), source: io::ErrorKind::StorageFull.into() };
-    world.event(leader, Event::Log(LogEvent::Blocked(full)));
+    world.event(leader, super::disks::log_is_full());
     for operation in [set("a", "2"), Operation::OpenSession] {
         let refusal = world.ask(leader, operation).refusal();
         assert!(matches!(refusal, Refusal::NotReady(_)), "{refusal}");

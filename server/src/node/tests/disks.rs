@@ -167,7 +167,11 @@ fn a_failed_sync_stops_the_node_before_anything_more_is_answered() {
 
 /// A cluster with a checkpoint about every `interval` bytes of entries.
 pub(super) fn checkpointing(interval: u64) -> World {
-    World::with(3, 2, |settings| {
+    checkpointing_at(2, interval)
+}
+
+fn checkpointing_at(quorum: u8, interval: u64) -> World {
+    World::with(3, quorum, |settings| {
         settings.checkpoint_interval_bytes = interval;
         settings.tail_bytes_max = 0;
     })
@@ -199,7 +203,7 @@ pub(super) fn take_checkpoint(world: &mut World, id: u8, header: &CheckpointHead
 
 #[test]
 fn leader_and_follower_take_the_same_checkpoint_at_the_same_index() {
-    let mut world = checkpointing(5000);
+    let mut world = checkpointing_at(3, 5000);
     write_some(&mut world, 7);
     let headers: Vec<_> = world.ids().map(|id| world.machine(id).checkpoints.clone()).collect();
     assert_eq!((headers[0].len(), headers[0][0].terms.as_slice()), (1, &[(1, 1)][..]));
@@ -246,7 +250,7 @@ fn a_checkpoint_with_a_fixed_rate_gets_no_extra_blocks() {
 
 #[test]
 fn replicas_of_a_growing_store_take_the_same_checkpoints_although_one_starts_from_a_checkpoint() {
-    let mut world = checkpointing(5000);
+    let mut world = checkpointing_at(3, 5000);
     let mut taken = [Vec::new(), Vec::new()];
     for key in 0..50 {
         world.ask(1, set(&key.to_string(), &"v".repeat(1000)));
@@ -266,7 +270,7 @@ fn replicas_of_a_growing_store_take_the_same_checkpoints_although_one_starts_fro
 
 #[test]
 fn a_restart_does_not_move_the_next_checkpoint() {
-    let mut world = checkpointing(5000);
+    let mut world = checkpointing_at(3, 5000);
     write_some(&mut world, 3);
     world.restart(2);
     assert!(world.machine(2).node.store().keys() > 0, "it has replayed entries");

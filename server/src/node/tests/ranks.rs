@@ -85,6 +85,25 @@ fn a_leader_whose_followers_are_all_slow_is_late_and_stays() {
 }
 
 #[test]
+fn a_leader_whose_disk_slows_down_one_write_before_the_others_stays() {
+    for do_others_slow_down in [true, false] {
+        let (mut world, leader, followers) = cluster();
+        world.machine(leader).sync = SLOW;
+        world.ask(leader, set("key", "first")).receipt();
+        if do_others_slow_down {
+            followers.into_iter().for_each(|id| world.machine(id).sync = SLOW);
+        }
+        world.ask(leader, set("key", "second")).receipt();
+        // No further write shows how slow the disks are, as between two renewals of a lock.
+        for _ in 0..100 {
+            world.advance(HEARTBEAT);
+            world.settle();
+        }
+        assert_eq!(leader_of(&mut world, leader) == Some(leader), do_others_slow_down);
+    }
+}
+
+#[test]
 fn a_leader_that_an_operator_has_chosen_stays_until_it_gets_worse() {
     let (mut world, leader, [chosen, _]) = cluster();
     world.machine(chosen).sync = SLOW;
@@ -209,15 +228,19 @@ fn a_follower_that_was_paused_does_not_take_old_messages_for_new() {
 
 #[test]
 fn calls_that_a_client_gives_up_count_against_a_leader_only_if_its_links_have_queues() {
-    for (deadline_ms, has_queues, stays) in
-        [(CONGESTED_PING_MS, true, false), (CONGESTED_PING_MS, false, true), (0, true, true)]
+    let cases = [(CONGESTED_PING_MS, true, false), (CONGESTED_PING_MS, false, true), (0, true, true)];
+    // Without writes, it is the answers to reads that fill the links.
+    for ((deadline_ms, has_queues, stays), has_writes) in
+        cases.into_iter().flat_map(|case| [(case, true), (case, false)])
     {
         let (mut world, leader, followers) = cluster();
         for _ in 0..60 {
             let arrived = std::mem::take(&mut world.machine(leader).inbox);
             let request = Request { id: 1, deadline_ms, operation: Operation::Ping }.into();
             world.event(leader, Event::Request { client: 1, request });
-            world.request(leader, 1, 2, set("key", "value"));
+            if has_writes {
+                world.request(leader, 1, 2, set("key", "value"));
+            }
             world.advance(HEARTBEAT);
             // The answers of the last heartbeat arrive only now.
             let later = std::mem::replace(&mut world.machine(leader).inbox, arrived);
@@ -229,7 +252,7 @@ fn calls_that_a_client_gives_up_count_against_a_leader_only_if_its_links_have_qu
                 world.settle();
             }
         }
-        assert_eq!(leader_of(&mut world, leader) == Some(leader), stays);
+        assert_eq!(leader_of(&mut world, leader) == Some(leader), stays, "with writes: {has_writes}");
     }
 }
 

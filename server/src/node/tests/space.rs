@@ -261,3 +261,112 @@ fn a_node_that_starts_with_a_long_log_measures_its_disk_before_it_begins_a_check
         assert_eq!(world.machine(1).checkpoints.len(), begun);
     }
 }
+
+fn log_is_at_quota() -> Event<'static> {
+    Event::Log(LogEvent::Blocked(LogError::AtQuota { bytes: 8 * MIB }))
+}
+
+/// A cluster in which the leader and node 2 are short of space, and have begun a checkpoint to free some.
+fn freeing_space(replicas: u8, quorum: u8) -> World {
+    let mut world = World::formed(replicas, quorum);
+    (0..200).for_each(|_| _ = put(&mut world, 0).receipt());
+    idle(&mut world, &[1, 2][..usize::from(quorum)], 2 * MIB);
+    assert_eq!(world.machine(1).checkpoints.len(), 1);
+    world
+}
+
+fn obstacle(world: &mut World, id: u8) -> Option<Obstacle> {
+    world.status(id).status().obstacle
+}
+
+#[test]
+fn writes_wait_while_a_leader_or_a_needed_follower_frees_space_for_its_log() {
+    for waiting in [1, 2] {
+        let mut world = freeing_space(2, 2);
+        world.event(waiting, log_is_at_quota());
+        (0..3).for_each(|_| idle(&mut world, &[1, 2], 2 * MIB));
+        assert_eq!(obstacle(&mut world, waiting), None);
+        let health = world.machine(waiting).node.health();
+        let text = &health.problem(ProblemKind::SlowDisk).unwrap().text;
+        assert!(
+            text.contains("while this node frees disk space") && text.contains("should have 512 MiB"),
+            "{text}"
+        );
+        world.request(1, 1, 1, set("0", &"v".repeat(VALUE_BYTES)));
+        world.settle();
+        assert!(world.answers(1).is_empty(), "it is neither written nor refused");
+    }
+}
+
+#[test]
+fn a_log_that_has_waited_for_its_quota_for_30_seconds_counts_as_full_until_it_resumes() {
+    let mut world = freeing_space(1, 1);
+    world.event(1, log_is_at_quota());
+    (0..9).for_each(|_| idle(&mut world, &[1], 2 * MIB));
+    assert_eq!(obstacle(&mut world, 1), None);
+    idle(&mut world, &[1], 2 * MIB);
+    assert_eq!(put(&mut world, 0).refusal(), FULL);
+    idle(&mut world, &[1], 1024 * MIB);
+    world.event(1, Event::Log(LogEvent::Resumed));
+    put(&mut world, 0).receipt();
+}
+
+#[test]
+fn no_write_is_refused_between_the_freeing_of_space_and_the_moment_when_the_log_notices_it() {
+    let mut world = freeing_space(1, 1);
+    world.event(1, log_is_at_quota());
+    for _ in 0..10 {
+        pass(&mut world, 9 * MIB);
+        assert_eq!(obstacle(&mut world, 1), None);
+    }
+    assert!(used_bytes(&world) < MIB);
+}
+
+#[test]
+fn a_disk_that_is_really_full_is_refused_at_once_also_while_the_node_frees_space() {
+    let mut world = freeing_space(1, 1);
+    world.event(1, log_is_at_quota());
+    world.event(1, super::disks::log_is_full());
+    assert_eq!(put(&mut world, 0).refusal(), FULL);
+}
+
+#[test]
+fn no_write_waits_for_a_checkpoint_that_has_failed() {
+    let mut world = freeing_space(1, 1);
+    world.event(1, log_is_at_quota());
+    world.disk(1).fill(crate::storage::disk::simulated::Room::None);
+    (0..2).for_each(|_| pass(&mut world, 9 * MIB));
+    world.advance(HEARTBEAT);
+    assert_eq!(put(&mut world, 0).refusal(), FULL);
+}
+
+#[test]
+fn a_follower_whose_disk_is_too_small_drops_out_at_once_and_is_the_cause_of_a_refusal_if_no_node_is_down() {
+    let mut world = World::formed(3, 2);
+    (0..32).for_each(|key| _ = put(&mut world, key).receipt());
+    idle(&mut world, &[3], MIB / 2);
+    world.event(3, log_is_at_quota());
+    assert_eq!(obstacle(&mut world, 3), Some(Obstacle::DiskFull));
+    put(&mut world, 0).receipt();
+
+    world.event(2, super::disks::log_is_full());
+    world.advance(HEARTBEAT);
+    world.request(1, 2, 1, set("0", "lost"));
+    world.settle();
+    world.answers(1);
+    assert_eq!(put(&mut world, 0).refusal(), FULL);
+    world.isolate(2);
+    assert_eq!(put(&mut world, 0).refusal(), Refusal::NoQuorum { have: 1, need: 2 });
+}
+
+#[test]
+fn only_nodes_that_a_quorum_can_do_without_begin_their_checkpoints_at_different_entries() {
+    for (quorum, expected_count) in [(2, 3), (3, 1)] {
+        let mut world = World::with(3, quorum, |settings| settings.checkpoint_interval_bytes = MIB).form();
+        (0..33).for_each(|_| _ = put(&mut world, 0).receipt());
+        world.advance(HEARTBEAT);
+        world.settle();
+        let indexes: BTreeSet<_> = world.ids().map(|id| world.machine(id).checkpoints[0].index).collect();
+        assert_eq!(indexes.len(), expected_count);
+    }
+}

@@ -183,7 +183,9 @@ impl Monitor {
 
         // A node measures nothing while it stores a vote. That gap must not end the finding of a slow disk.
         if self.sync > limit || has_slowest_disk {
-            self.slowness.note(now, problems::slow_disk(self.sync), REPORT_AFTER);
+            let mut problem = problems::slow_disk(self.sync);
+            problem.text = context.base.storage.throttle_message(self.sync).unwrap_or(problem.text);
+            self.slowness.note(now, problem, REPORT_AFTER);
         }
         self.slowness.forget_old(now);
         if is_overloaded {
@@ -263,7 +265,7 @@ impl Monitor {
         self.tell_distances(replica);
     }
 
-    fn survey_node(&self, Context { replica, base, .. }: &mut Context<'_>, is_handicapped: bool) {
+    fn survey_node(&self, Context { now, replica, base }: &mut Context<'_>, is_handicapped: bool) {
         let Base { storage, settings, is_stopping, .. } = base;
         let node = replica.node();
         let quorums = replica.quorums();
@@ -271,7 +273,10 @@ impl Monitor {
         let limit = time_limit(settings.election_timeout);
         let Survey { own, reports, .. } = replica.survey();
         let others = || reports.iter().filter(|(node, _)| voters.contains(**node));
-        own.sync = self.sync;
+        // One slow sync does not make a disk slow, but it must not pass for faster than the leader's either. When all
+        // disks slow down, the leader's may be one sync ahead, and with few writes it stays so for seconds.
+        let last_sync = storage.disk.last_sync_time(*now);
+        own.sync = if last_sync > limit { last_sync.max(self.sync) } else { self.sync };
         if self.sync > limit {
             own.slow.insert(node);
         }

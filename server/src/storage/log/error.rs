@@ -53,6 +53,12 @@ pub enum LogError {
         /// The I/O error.
         source: io::Error,
     },
+    /// Like [`NoRoom`](Self::NoRoom), but the limit is the node's own, which rises when the node has freed space.
+    #[error("the log has reached {} MiB, and the next checkpoint needs the rest of the disk", bytes >> 20)]
+    AtQuota {
+        /// The size that the log may have.
+        bytes: u64,
+    },
     /// The disk has failed, and the node must stop. After a failed sync, only a restart can find out what is
     /// on the disk.
     #[error("cannot {operation} {file}: {source}", file = file.display())]
@@ -125,13 +131,28 @@ impl LogError {
 
     /// Whether space or file descriptors ran out, so that the caller may repeat the operation.
     pub(crate) fn is_no_room(&self) -> bool {
-        matches!(self, Self::NoRoom { .. })
+        matches!(self, Self::NoRoom { .. } | Self::AtQuota { .. })
     }
 
-    /// Whether the disk was full. In this case it helps to remove files.
-    pub(crate) fn is_disk_full(&self) -> bool {
-        matches!(self, Self::NoRoom { source, .. } if disk::is_full(source))
+    /// What the operation has lacked, if it may be repeated.
+    pub(crate) fn shortage(&self) -> Option<Shortage> {
+        match self {
+            Self::AtQuota { .. } => Some(Shortage::Quota),
+            Self::NoRoom { source, .. } if disk::is_full(source) => Some(Shortage::DiskSpace),
+            Self::NoRoom { .. } => Some(Shortage::Other),
+            _ => None,
+        }
     }
+}
+
+/// What a write of the log waits for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Shortage {
+    /// The space that the node gives to the log.
+    Quota,
+    DiskSpace,
+    /// Another resource, such as file descriptors.
+    Other,
 }
 
 /// Describes, for an error message, that the disk cannot read a part of a file.

@@ -20,6 +20,7 @@
 //! - `newest`: a file that names the newest segment, so that recovery notices if that segment is missing.
 //! - `spare`: keeps the files of old segments for new ones.
 //! - `roll`, `size`: begin new segments. `removal`, `background`: remove old ones.
+//! - `throttle`: slows writes down while the node frees disk space.
 //! - `LogWorker`: executes queued commands, and writes several appends as one batch (group commit).
 //!   `LogThread`: runs the worker in its own thread.
 //!
@@ -169,6 +170,7 @@ mod size;
 mod spare;
 mod survey;
 mod thread;
+mod throttle;
 mod worker;
 mod zero_fill;
 
@@ -192,6 +194,7 @@ pub use crate::replica::disk_work::{Durable, LogCommand};
 pub(crate) use crate::storage::directory::log_names::segment_first;
 use error::BackgroundError;
 pub use error::LogError;
+pub(crate) use error::Shortage;
 pub use reader::{LogReader, ReadError};
 pub use recovery::Recovery;
 pub(crate) use recovery::recover;
@@ -200,6 +203,7 @@ pub(crate) use size::LogQuota;
 pub(crate) use survey::Survey;
 pub use thread::Stopped;
 pub(crate) use thread::{LogThread, LogThreadSettings};
+pub(crate) use throttle::Throttle;
 #[cfg(test)]
 pub(crate) use worker::LogWorker;
 pub use worker::{LogCounters, LogEvent};
@@ -279,6 +283,8 @@ struct ActiveSegment {
     direct_file: Option<Option<Arc<dyn DiskFile>>>,
     /// The offset up to which the file needs no more [zeros](zero_fill), as its blocks were written before.
     written_end: u64,
+    /// The space at the end of the file that stays unused, so that other nodes begin their segments at other moments.
+    cut_bytes: u64,
 }
 
 impl ActiveSegment {
@@ -299,7 +305,13 @@ impl ActiveSegment {
             } else {
                 tail.offset
             },
+            cut_bytes: 0,
         }
+    }
+
+    /// The offset at which the next segment is due.
+    fn end(&self) -> u64 {
+        self.tail.size.saturating_sub(self.cut_bytes)
     }
 }
 
@@ -453,6 +465,9 @@ impl Log {
         segments.last = last;
         let segment = segments.list.back_mut().expect("an open log has a segment");
         segment.add_batch(&self.seek_points, last, start, self.active.tail.offset);
+        // These change only after a success, because a batch that has found no space must be repeated in its place.
+        self.active.cut_bytes = size::cut_bytes(segments.stagger, self.active.tail.size, segments.list.len());
+        self.zero_fill.stagger = segments.stagger;
         drop(segments);
         self.check_invariants();
         Ok(())
@@ -581,7 +596,7 @@ impl Log {
     /// without entries remains in use, because the next segment would have the same name.
     fn roll_if_full(&mut self, payload_bytes: usize) -> Result<(), LogError> {
         let ActiveSegment { first, layout, tail, is_torn, .. } = self.active;
-        let is_full = tail.offset + batch_bytes(layout, payload_bytes) > tail.size;
+        let is_full = tail.offset + batch_bytes(layout, payload_bytes) > self.active.end();
         // A packed segment ends early only if space is ample, because its unused part is wasted. A partly written
         // batch must first be completed in place.
         let is_outdated = layout == Layout::Packed

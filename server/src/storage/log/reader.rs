@@ -17,6 +17,7 @@ use super::layout::Layout;
 use super::segment::{SEEK_POINT_SPACING_BYTES, SeekPoint, Segment, SharedSegments};
 use super::{LogError, LogQuota};
 use crate::storage::disk::{DiskFile, read_readable_at};
+use crate::storage::stagger::Stagger;
 
 /// Reads entries back from the log, on any thread, while the writer appends.
 ///
@@ -172,6 +173,11 @@ impl LogReader {
     /// [`drop_before`](super::Log::drop_before).
     pub(crate) fn set_quota(&self, quota: LogQuota) {
         self.shared.lock().quota = quota;
+    }
+
+    /// Sets by how much the log's segments and pieces of zeros are cut, from the next batch on.
+    pub(crate) fn set_stagger(&self, stagger: Stagger) {
+        self.shared.lock().stagger = stagger;
     }
 
     /// The size of the files that wait to be used again.

@@ -74,16 +74,12 @@ impl Log {
         let quota = self.shared.lock().quota;
         let bytes_min = smallest_segment_bytes(needed_bytes, bytes_max);
         let remaining_bytes = quota.bytes.saturating_sub(self.reader().bytes());
-        // If the log took the space of the next checkpoint, it could never be compacted. The limit is reported as a
-        // full disk, so the worker waits and retries. A batch may be larger than any segment, and then extends its
-        // file.
+        // If the log took the space of the next checkpoint, it could never be compacted. A batch may be larger than any
+        // segment, and then extends its file.
         if quota.is_hard_limit && remaining_bytes < bytes_min.max(needed_bytes) {
-            let error =
-                io::Error::new(io::ErrorKind::StorageFull, "the next checkpoint needs the rest of the disk");
-            return Err(LogError::io_or_shortage("extend", &self.directory)(error));
+            return Err(LogError::AtQuota { bytes: quota.bytes });
         }
-        let planned_bytes =
-            next_segment_bytes(self.active.tail.size, needed_bytes, remaining_bytes, bytes_max);
+        let planned_bytes = next_segment_bytes(self.active.end(), needed_bytes, remaining_bytes, bytes_max);
         match self.allocate_file(planned_bytes) {
             Err(error) if error.is_no_room() => self.allocate_file(bytes_min),
             result => result,

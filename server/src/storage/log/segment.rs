@@ -16,6 +16,7 @@ use super::LogQuota;
 use super::format::{SEGMENT_HEADER_BYTES, SegmentHeader, peek_length_and_index};
 use super::layout::{Layout, SectorStamp};
 use crate::storage::disk::DiskFile;
+use crate::storage::stagger::Stagger;
 
 /// The table in memory has the positions of only some entries. This is the minimum distance between two of
 /// them in bytes.
@@ -190,6 +191,7 @@ pub(super) struct SegmentTable {
     /// The index of the last entry. If the log is empty, it is one less than the index of the next entry.
     pub(super) last: Index,
     pub(super) quota: LogQuota,
+    pub(super) stagger: Stagger,
     /// The size of all [spares](super::spare).
     pub(super) spare_bytes: u64,
 }
@@ -208,7 +210,14 @@ impl SegmentTable {
     }
 
     pub(super) fn new(list: VecDeque<Segment>, last: Index) -> Self {
-        Self { list, first_index_min: 0, last, quota: LogQuota::AMPLE, spare_bytes: 0 }
+        Self {
+            list,
+            first_index_min: 0,
+            last,
+            quota: LogQuota::AMPLE,
+            stagger: Stagger::NONE,
+            spare_bytes: 0,
+        }
     }
 
     pub(super) fn first(&self) -> Index {

@@ -93,12 +93,12 @@ fn whatever_a_crash_keeps_of_a_new_segment_and_its_zeros_the_log_is_whole() {
 fn a_log_waits_at_a_hard_quota_and_passes_a_soft_one_in_the_smallest_steps() {
     let (mut log, _) =
         Log::open(Arc::new(SimDisk::default()), "/log".into(), LogSettings::default(), 0).unwrap();
-    let quota = LogQuota { bytes: 3 << 20, is_hard_limit: true, may_keep_spares: false };
+    let quota = LogQuota { bytes: 3 << 20, is_hard_limit: true, may_keep_spares: false, ..LogQuota::AMPLE };
     log.reader().set_quota(quota);
     let (next, error) = (1..)
         .find_map(|next| Some((next, log.append([entries(1, next..=next)], next, next, 0).err()?)))
         .unwrap();
-    assert!(error.is_disk_full() && log.reader().bytes() == 3 << 20, "{error}");
+    assert_eq!((error.shortage(), log.reader().bytes()), (Some(Shortage::Quota), 3 << 20));
     log.reader().set_quota(LogQuota { is_hard_limit: false, ..quota });
     append(&mut log, 1, next..=next);
     assert_eq!(log.reader().bytes(), 4 << 20);

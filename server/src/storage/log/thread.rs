@@ -18,7 +18,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use super::worker::{LogCounters, LogEvent, LogWorker};
-use super::{Log, LogCommand, LogError};
+use super::{Durable, Log, LogCommand, LogError};
 use crate::support::thread_group;
 
 /// The maximum time for which a drop of [`LogThread`] waits for the thread to end.
@@ -239,11 +239,31 @@ impl<R: Fn(LogEvent)> LogLoop<R> {
     /// Executes commands until the log is closed or has failed.
     fn work(&mut self) -> Result<(), LogError> {
         while self.take_commands().is_continue() {
-            while let Some(event) = self.worker.step(Instant::now)? {
+            while let Some(mut event) = self.worker.step(Instant::now)? {
+                if let LogEvent::Durable(batch) = &mut event {
+                    self.throttle(batch);
+                }
                 (self.report)(event);
             }
         }
         self.worker.finish()
+    }
+
+    /// Makes the batch's sync take longer while the log [nears its quota](super::throttle). A stop ends the pause.
+    fn throttle(&mut self, batch: &mut Durable) {
+        let pause = self.worker.pause_after(batch);
+        if !pause.is_zero() {
+            let condvar = &self.queue.work_available;
+            let result = condvar.wait_timeout_while(self.queue.lock(), pause, |state| !state.is_stopping);
+            let commands =
+                std::mem::take(&mut result.expect("nothing panics while it holds this lock").0.commands);
+            // One of these may free the space, and must not wait for the pauses of all queued batches.
+            for (submitted_at, command) in commands {
+                self.worker.push(submitted_at, command);
+            }
+            batch.sync += pause;
+            batch.disk += pause;
+        }
     }
 
     /// Waits until there is something to do, and passes all queued commands to the worker. Without commands,

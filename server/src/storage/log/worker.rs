@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_protocol::Index;
 
-use super::{Durable, Log, LogCommand, LogError};
+use super::{Durable, Log, LogCommand, LogError, Shortage};
 
 /// An event that the log reports.
 #[derive(Debug)]
@@ -97,14 +97,6 @@ struct Batch {
     entry_chunks: Vec<Bytes>,
 }
 
-/// The resource for which a write is waiting.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Resource {
-    DiskSpace,
-    /// Another resource, such as file descriptors.
-    Other,
-}
-
 /// A log and its queue of commands.
 pub(crate) struct LogWorker {
     log: Log,
@@ -121,7 +113,7 @@ pub(crate) struct LogWorker {
     /// The batch that is waiting for space. It is written next, unchanged.
     blocked_batch: Option<Batch>,
     /// What the last write has lacked, if anything.
-    missing_resource: Option<Resource>,
+    shortage: Option<Shortage>,
     /// The event that the next step returns.
     deferred_event: Option<LogEvent>,
     /// The buffer of an earlier batch, kept to reuse its memory.
@@ -143,7 +135,7 @@ impl LogWorker {
             pending_drop_index: None,
             last_drop_index: 0,
             blocked_batch: None,
-            missing_resource: None,
+            shortage: None,
             deferred_event: None,
             chunk_buffer: Vec::new(),
         }
@@ -181,17 +173,15 @@ impl LogWorker {
                 result.map(|()| Some(LogEvent::Dropped { first: self.log.reader().first() }))
             }
             None => match self.write_next(&clock) {
-                Ok(event) if self.missing_resource.take().is_some() => {
+                Ok(event) if self.shortage.take().is_some() => {
                     // A step returns only one event, so the command's own event follows with the next step.
                     self.deferred_event = event;
                     Ok(Some(LogEvent::Resumed))
                 }
                 Err(error) if error.is_no_room() => {
-                    let missing_resource =
-                        if error.is_disk_full() { Resource::DiskSpace } else { Resource::Other };
-                    // Retries are not reported, but a new cause is, because removing files helps only on a full disk.
+                    // Retries are not reported, but a new cause is, because each has its own remedy.
                     let has_changed =
-                        self.missing_resource.replace(missing_resource) != Some(missing_resource);
+                        std::mem::replace(&mut self.shortage, error.shortage()) != self.shortage;
                     Ok(has_changed.then_some(LogEvent::Blocked(error)))
                 }
                 other => other,
@@ -290,9 +280,14 @@ impl LogWorker {
         if self.is_blocked() { self.log.sync() } else { self.log.finish() }
     }
 
+    /// How long to wait before this batch is reported, because the log [nears its quota](super::throttle).
+    pub(super) fn pause_after(&self, batch: &Durable) -> Duration {
+        self.log.pause_after(batch)
+    }
+
     /// Whether the next command is waiting for space.
     pub(crate) fn is_blocked(&self) -> bool {
-        self.missing_resource.is_some()
+        self.shortage.is_some()
     }
 
     /// Whether a step would do nothing.

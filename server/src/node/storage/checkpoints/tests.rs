@@ -190,3 +190,20 @@ fn only_a_large_delete_postpones_the_checkpoint_that_two_segments_call_for() {
         assert_eq!(checkpoints.is_log_long(128 << 20, 0, 0), is_due);
     }
 }
+
+#[test]
+fn nodes_take_turns_with_their_checkpoints_and_an_undo_reaches_nearly_as_far() {
+    let due = Stagger::OF_THREE.map(|stagger| {
+        let mut checkpoints = Checkpoints { stagger, has_history: false, ..Checkpoints::new(6000, 0, 0) };
+        let due = (1..=18_000).filter(|index| {
+            let is_due = checkpoints.applied(*index, 1, 0, 0);
+            if is_due {
+                checkpoints.written(*index, 0);
+                checkpoints.has_history = true;
+            }
+            is_due
+        });
+        due.collect::<Vec<_>>()
+    });
+    assert_eq!(due, [[6000, 12_000, 18_000], [5000, 10_969, 16_938], [4000, 9938, 15_876]]);
+}

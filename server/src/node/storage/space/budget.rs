@@ -1,8 +1,10 @@
 //! Divides a node's disk space between the checkpoints and the log. All numbers are bytes.
 
+use std::time::Duration;
+
 use quorate_protocol::room::Lack;
 
-use crate::storage::log::{LogQuota, SEGMENT_BYTES};
+use crate::storage::log::{LogQuota, SEGMENT_BYTES, Throttle};
 
 /// Room for the log never counts as short if it exceeds the next checkpoint by this much.
 pub(super) const AMPLE_BYTES: u64 = 256 << 20;
@@ -124,16 +126,26 @@ impl Budget {
         if self.can_make_room() { data_bytes_max(self.usable) } else { 0 }
     }
 
-    pub(super) fn quota(&self) -> LogQuota {
+    /// `sync_max` bounds how slow a throttle may make the disk seem.
+    pub(super) fn quota(&self, sync_max: Duration) -> LogQuota {
         // The older checkpoint gives way to one that has not begun yet. Data that is added meanwhile needs room in the next.
         let others = self.taking.map_or(self.older.max(self.data), |next| self.older + next.max(self.data));
+        let bytes = self.left_beside(others);
+        // If waiting frees nothing, only deletes can help, and they need the log.
+        let is_hard_limit = self.reclaimable() > 0 && self.can_make_room();
         LogQuota {
-            bytes: self.left_beside(others),
-            // If waiting frees nothing, only deletes can help, and they need the log.
-            is_hard_limit: self.reclaimable() > 0 && self.can_make_room(),
+            bytes,
+            is_hard_limit,
+            throttle: self.throttle(bytes, sync_max).filter(|_| is_hard_limit),
             may_keep_spares: self.log_room_bytes().saturating_sub(self.spares)
                 >= self.wanted_room_bytes(u64::MAX),
         }
+    }
+
+    /// Slows the log down in the last quarter of the room at which space began to count as short.
+    fn throttle(&self, quota_bytes: u64, sync_max: Duration) -> Option<Throttle> {
+        let below_bytes = self.wanted_room_bytes(self.reclaimable()) / 4;
+        (quota_bytes.saturating_sub(self.log) < below_bytes).then_some(Throttle { below_bytes, sync_max })
     }
 
     /// Whether the next checkpoint fits once all reclaimable space is freed.
@@ -200,8 +212,24 @@ mod tests {
             Budget { data: 710, data_min: 683, log: 160 << 10, freeable: 144 << 10, ..Budget::default() };
         for (free, fits) in [(4 << 10, false), (12 << 10, true)] {
             let budget = Budget { usable: files.log + free, ..files };
-            assert_eq!((budget.may_fit_checkpoint(), budget.quota().is_hard_limit), (fits, fits));
+            assert_eq!(
+                (budget.may_fit_checkpoint(), budget.quota(Duration::MAX).is_hard_limit),
+                (fits, fits)
+            );
         }
+    }
+
+    #[test]
+    fn the_log_slows_down_only_near_its_quota_and_only_if_space_can_be_freed() {
+        let is_throttled = |log_mib: u64, freeable_mib: u64| {
+            let files =
+                Budget { usable: 4096 << 20, newest: 860 << 20, data: 860 << 20, ..Budget::default() };
+            let budget = Budget { log: log_mib << 20, freeable: freeable_mib << 20, ..files };
+            budget.quota(Duration::MAX).throttle.is_some()
+        };
+        assert!(!is_throttled(2000, 2000));
+        assert!(is_throttled(2200, 2200));
+        assert!(!is_throttled(2200, 0));
     }
 
     #[test]

@@ -8,6 +8,8 @@
 //! 4. the log after the newest checkpoint, to a new one;
 //! 5. writes that add data, and then all that write a value. Deletes go on, as they make the next checkpoint smaller.
 //!
+//! If the log fills its room before steps 1 to 4 have taken effect, writes slow down, and at last wait. They are not refused.
+//!
 //! No checkpoint begins that cannot fit into the measured room.
 //!
 //! A disk that reports itself full counts as having no room, whatever was measured. A quota may not show otherwise.
@@ -57,6 +59,8 @@ pub(crate) struct Space {
     /// Whether a checkpoint has found the disk full since the last sweep.
     pub(super) was_full: bool,
     pub(super) is_pressed: bool,
+    /// Whether the log slows down, to give the node the time to free space.
+    is_throttled: bool,
     /// The size of the log and the finished checkpoints when the last verification began.
     bytes_at_verification: u64,
     is_low: bool,
@@ -125,15 +129,20 @@ impl Storage {
         self.update_shortage(&budget, replica.is_leader());
         self.checkpoints.skips_regular = budget.skips_regular();
 
-        let quota = budget.quota();
+        let quota = budget.quota(self.disk_stall / 2);
         let may_keep_spares = quota.may_keep_spares && !is_full && !self.disk.is_full();
         // Deletes do not need this follower. It keeps the room to receive a smaller checkpoint later.
         let drops_out = self.space.is_lacking()
             && !replica.is_leader()
             && self.space.quorum_bytes_max > self.space.data_bytes_max.max(Some(budget.data));
+        // This also holds once the limit is lifted, as the log needs a moment to notice that.
+        self.disk.will_free_space = !drops_out && self.checkpoints.retries.why().is_none();
+        let throttle = quota.throttle.filter(|_| self.disk.will_free_space);
+        self.space.is_throttled = throttle.is_some();
         self.reader.set_quota(LogQuota {
             may_keep_spares,
             is_hard_limit: quota.is_hard_limit || drops_out,
+            throttle,
             ..quota
         });
         // A segment that was still in use, or not written yet, has outlasted the last drop. Those that damage has cut off

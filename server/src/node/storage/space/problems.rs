@@ -6,6 +6,7 @@ use quorate_protocol::room::Lack;
 use quorate_protocol::vitals::DiskSpace;
 
 use crate::node::storage::Storage;
+use crate::replica::Time;
 
 impl Storage {
     pub(crate) fn problems(&self, leads: bool) -> impl Iterator<Item = Problem> {
@@ -33,6 +34,32 @@ impl Storage {
             usable_bytes? >> 20,
             needed_bytes >> 20
         ))
+    }
+
+    /// Why syncs take this long, if the log is slowed down for lack of space.
+    pub(crate) fn throttle_message(&self, sync: Time) -> Option<String> {
+        (self.space.is_throttled || self.disk.waits_for_quota()).then(|| {
+            let seconds = sync.as_secs_f32();
+            format!(
+                "writes wait for {seconds:.1} s while this node frees disk space: {}",
+                self.space_advice()
+            )
+        })
+    }
+
+    /// What to do if the node cannot free space as fast as writes take it.
+    pub(crate) fn space_advice(&self) -> String {
+        let DiskSpace { usable_bytes, needed_bytes, .. } = self.disk_space();
+        let usable_bytes = usable_bytes.unwrap_or_default();
+        let (usable_mib, needed_mib) = (usable_bytes >> 20, needed_bytes >> 20);
+        match usable_bytes < needed_bytes {
+            true => {
+                format!("it can use {usable_mib} MiB and should have {needed_mib} MiB, so enlarge the disk")
+            }
+            false => format!(
+                "it can use {usable_mib} MiB, and a larger or faster disk would keep up with this load"
+            ),
+        }
     }
 
     fn followers_without_room(&self) -> Option<Problem> {

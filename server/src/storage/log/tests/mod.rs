@@ -11,6 +11,7 @@ mod recovery;
 mod removal;
 mod restart;
 mod reuse;
+mod stagger;
 mod thread;
 mod truncation;
 

@@ -172,8 +172,25 @@ fn a_log_that_lacks_another_resource_first_reports_a_full_disk_as_well() {
         disk.fail(&format!("write {}", segment_name(1)), kind);
         let event = worker.step(Instant::now).unwrap();
         let Some(LogEvent::Blocked(error)) = event else { panic!("{event:?}") };
-        assert_eq!(error.is_disk_full(), is_disk_full);
+        assert_eq!(error.shortage() == Some(Shortage::DiskSpace), is_disk_full);
     }
     disk.fail("nothing", io::ErrorKind::StorageFull);
     assert!(matches!(worker.step(Instant::now).unwrap(), Some(LogEvent::Resumed)));
+}
+
+#[test]
+fn near_its_quota_a_log_reports_slow_syncs_and_a_stop_does_not_wait_for_their_pauses() {
+    let (log, _) = Log::open(Arc::new(SimDisk::default()), "/log".into(), SETTINGS, 0).unwrap();
+    let throttle = Some(Throttle { below_bytes: 1 << 30, sync_max: Duration::from_secs(1) });
+    log.reader().set_quota(LogQuota { bytes: 0, throttle, ..LogQuota::AMPLE });
+    let (events, received) = mpsc::channel();
+    let report = move |event| events.send(event).unwrap();
+    let mut thread = LogThread::start(log, LogThreadSettings::default(), report).unwrap();
+    // Each generation has a batch of its own, so the pauses would add up to twice the timeout.
+    let batches = 2 * TIMEOUT.as_secs();
+    thread.submit_all((1..=batches).map(|index| append_command(index, index..=index)));
+    let LogEvent::Durable(first) = received.recv().unwrap() else { panic!("it is no batch") };
+    assert!(first.sync >= Duration::from_millis(999) && first.disk >= first.sync, "{first:?}");
+    assert_eq!(thread.stop(TIMEOUT), Stopped::Finished);
+    assert_eq!(received.iter().count() as u64, batches - 1);
 }

@@ -18,11 +18,16 @@ use std::time::Duration;
 use super::ActiveSegment;
 use super::format::{BATCH_HEADER_BYTES, BatchKind};
 use super::layout::BLOCK_BYTES;
+use crate::storage::stagger::Stagger;
 
 /// A piece has this size for each entry in a batch. The sync that carries a piece is the p99 latency of a single writer,
 /// so that piece stays small. Many writers gain more if pieces are rare.
 const PIECE_BYTES_MIN: u64 = 64 << 10;
 const PIECE_BYTES_MAX: u64 = 1 << 20;
+
+/// If a quorum hides the sync that carries a piece, a write is slow only when the pieces of two nodes meet. With pieces
+/// of this size, that happens to about one write in a thousand.
+const HIDDEN_PIECE_BYTES_MIN: u64 = 512 << 10;
 
 /// The longest time that a piece may take, even on a disk whose syncs spend all their time on bytes.
 const PIECE_TIME_MAX: Duration = Duration::from_millis(200);
@@ -51,7 +56,8 @@ const RESULT_SIZE_FACTOR: u64 = 4;
 /// Decides how many zeros follow a batch.
 #[derive(Default)]
 pub(super) struct ZeroFill {
-    /// The size of the current round's piece; `None` in a round without zeros.
+    pub(super) stagger: Stagger,
+    /// The size of the current round's piece, before its cut; `None` in a round without zeros.
     piece_bytes: Option<u64>,
     round: Round,
     with_zeros: Results,
@@ -71,9 +77,15 @@ impl ZeroFill {
         }
         self.choose_piece(batch_bytes);
         let Some(piece_bytes) = self.piece_bytes else { return 0 };
-        let piece_end = wanted_end.next_multiple_of(PIECE_BYTES_MIN) + (piece_bytes - PIECE_BYTES_MIN);
+        let extra_bytes = piece_bytes - PIECE_BYTES_MIN;
+        let piece_end =
+            wanted_end.next_multiple_of(PIECE_BYTES_MIN) + extra_bytes - self.stagger.wide_cut(extra_bytes);
         // The zeros end within the file, because a write that extends the file cannot be direct.
-        piece_end.min(segment.tail.size / BLOCK_BYTES * BLOCK_BYTES).saturating_sub(end)
+        let zero_bytes = (piece_end.min(segment.end()) / BLOCK_BYTES * BLOCK_BYTES).saturating_sub(end);
+        if kind == BatchKind::Entries {
+            self.round.first_zero_bytes = zero_bytes;
+        }
+        zero_bytes
     }
 
     /// Records how long a batch of entries took.
@@ -98,7 +110,7 @@ impl ZeroFill {
         } else if self.piece_bytes.is_some() || self.round.batches >= ROUND_BATCHES {
             let round = mem::take(&mut self.round);
             self.keep_result(&round);
-            self.piece_bytes = self.wants_zeros(&round).then(|| round.suitable_piece_bytes());
+            self.piece_bytes = self.wants_zeros(&round).then(|| round.next_piece_bytes(self.stagger));
         }
     }
 
@@ -129,7 +141,12 @@ impl ZeroFill {
         let sync_time = |results: &Results| results.sync_time(batch_bytes, self.written_bytes);
         match (sync_time(&self.with_zeros), sync_time(&self.without_zeros)) {
             (None, _) => true,
-            (_, None) => false,
+            // A round without zeros stalls the node, and the small segments of a new log do that often enough. So the
+            // first one can wait if the pieces add less than a sixth to a sync.
+            (Some(with_zeros), None) => {
+                self.written_bytes < RESULT_LIFETIME_PIECES * last_round.suitable_piece_bytes()
+                    && 6 * with_zeros < 7 * last_round.shortest_time
+            }
             // Zeros also cost CPU time and wear, so they must save a quarter of the time.
             (Some(with_zeros), Some(without_zeros)) => 4 * with_zeros < 3 * without_zeros,
         }
@@ -147,6 +164,8 @@ struct Round {
     shortest_time: Duration,
     /// The time of the first batch. In a round with zeros, this is the batch that carries them.
     first_time: Duration,
+    /// The zeros that the first batch has carried.
+    first_zero_bytes: u64,
 }
 
 impl Round {
@@ -165,14 +184,29 @@ impl Round {
         measured.max(throttled)
     }
 
+    fn next_piece_bytes(&self, stagger: Stagger) -> u64 {
+        if !stagger.hides_stalls() {
+            return self.suitable_piece_bytes();
+        }
+        // The time of the last piece shows which size the disk can afford, also if its latency is high.
+        let hidden_bytes =
+            HIDDEN_PIECE_BYTES_MIN.min(affordable_bytes(self.first_zero_bytes, self.first_time));
+        self.suitable_piece_bytes().max(hidden_bytes)
+    }
+
     /// The size of a piece for this load.
     fn suitable_piece_bytes(&self) -> u64 {
         let wanted_bytes = PIECE_BYTES_MIN * (self.entries / self.batches);
-        // The conversion saturates if the round took no time.
-        let affordable_bytes = (self.bytes as f64 * PIECE_TIME_MAX.div_duration_f64(self.total_time)) as u64;
-        let bytes = wanted_bytes.min(affordable_bytes).clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
-        bytes / BLOCK_BYTES * BLOCK_BYTES
+        wanted_bytes
+            .min(affordable_bytes(self.bytes, self.total_time))
+            .clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX)
     }
+}
+
+/// The largest piece for a disk that has written `bytes` in `time`.
+fn affordable_bytes(bytes: u64, time: Duration) -> u64 {
+    // The conversion saturates if the write took no time.
+    (bytes as f64 * PIECE_TIME_MAX.div_duration_f64(time)) as u64
 }
 
 /// The time of a sync in one round.

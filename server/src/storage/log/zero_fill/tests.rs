@@ -189,6 +189,19 @@ fn zeros_return_soon_after_a_bulk_load() {
 }
 
 #[test]
+fn cheap_zeros_put_off_the_first_round_without_them_but_do_not_prevent_it() {
+    let ample = Device { bytes_per_second: 1_000_000_000, ..EXT4 };
+    let mut model = Model::new(ample);
+    model.run(&SIXTY_FOUR, 4000);
+    assert!(model.fill.without_zeros.0.iter().all(Option::is_none));
+
+    let mut model = Model::new(Device { journal_writes: 0, ..ample });
+    assert!(model.run(&SIXTY_FOUR, 10_000).zero_bytes <= RESULT_LIFETIME_PIECES * PIECE_BYTES_MAX);
+    let later = model.run(&SIXTY_FOUR, 10_000);
+    assert!(later.zero_percent() <= 3, "{later:?}");
+}
+
+#[test]
 fn the_choice_follows_a_change_of_the_disk() {
     let mut model = Model::new(FAST);
     model.run(&PIPELINED, 1000);
@@ -211,4 +224,35 @@ fn marks_carry_the_zeros_between_rare_writes() {
         slow_batches += model.run(&SINGLE, 1).slow_batches;
     }
     assert_eq!(slow_batches, 0);
+}
+
+fn staggered(device: Device, stagger: Stagger) -> Model {
+    Model { fill: ZeroFill { stagger, ..ZeroFill::default() }, ..Model::new(device) }
+}
+
+#[test]
+fn the_pieces_of_three_nodes_rarely_meet_and_are_together_fewer_than_those_of_one() {
+    for latency_ms in [1, 2, 8, 20] {
+        let device = Device { latency: Duration::from_millis(latency_ms), ..EXT4 };
+        let mut models = Stagger::OF_THREE.map(|stagger| staggered(device, stagger));
+        let mut slow_batches = Vec::new();
+        for batch in 0..10_000 {
+            for model in &mut models {
+                slow_batches.extend((model.run(&SINGLE, 1).slow_batches > 0).then_some(batch));
+            }
+        }
+        // A node that has written a piece needs two more batches to catch up.
+        let meetings = slow_batches.windows(2).filter(|pair| pair[1] - pair[0] <= 2).count();
+        assert!(meetings < 40, "{latency_ms} ms: {meetings}");
+        assert!((slow_batches.len() as u64) < Model::new(device).run(&SINGLE, 10_000).slow_batches);
+    }
+}
+
+#[test]
+fn hidden_pieces_add_no_bytes_and_do_not_stall_a_slow_disk() {
+    for (device, load) in [(EXT4, SINGLE), (EXT4, EIGHT), (THROTTLED, SINGLE), (THROTTLED, EIGHT)] {
+        let totals = staggered(device, Stagger::OF_THREE[0]).run(&load, 10_000);
+        assert!(totals.longest_sync < 3 * PIECE_TIME_MAX / 2, "{device:?}, {load:?}: {totals:?}");
+        assert!(totals.zero_percent() <= 100, "{device:?}, {load:?}: {totals:?}");
+    }
 }
