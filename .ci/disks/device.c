@@ -2,7 +2,8 @@
 //
 // Shows the file IMAGE at the file MOUNTPOINT, with the speed of a cloud volume. A loop device on top of that is a slow
 // block device, on which a real file system can run. A write ends when the latency is over and its bytes have passed
-// the limit. Writes overlap, as on a volume. Reads and flushes take no time. The program ends when it is unmounted.
+// the limit. Writes overlap, as on a volume. Reads share that limit, but have no latency, and flushes take no time. The
+// program ends when it is unmounted.
 
 #define _GNU_SOURCE
 #define FUSE_USE_VERSION 31
@@ -24,7 +25,7 @@ static int image;
 static int64_t latency_ns;
 static int64_t bytes_per_second;
 
-// The time until which earlier writes use up the bandwidth.
+// The time until which earlier reads and writes use up the bandwidth.
 static int64_t busy_until_ns;
 static pthread_mutex_t busy_lock = PTHREAD_MUTEX_INITIALIZER;
 
@@ -32,33 +33,37 @@ static int64_t later(int64_t first, int64_t second) {
     return first > second ? first : second;
 }
 
-// Queues a write behind all earlier ones, and returns when it will end.
-static struct timespec schedule(size_t bytes) {
+// Queues a read or write behind all earlier ones, and returns when it will end.
+static struct timespec schedule(size_t bytes, int64_t shortest_ns) {
     struct timespec now;
     clock_gettime(CLOCK_MONOTONIC, &now);
     int64_t now_ns = now.tv_sec * SECOND_NS + now.tv_nsec;
 
     pthread_mutex_lock(&busy_lock);
     busy_until_ns = later(busy_until_ns, now_ns) + (int64_t)bytes * SECOND_NS / bytes_per_second;
-    int64_t end_ns = later(busy_until_ns, now_ns + latency_ns);
+    int64_t end_ns = later(busy_until_ns, now_ns + shortest_ns);
     pthread_mutex_unlock(&busy_lock);
     return (struct timespec){.tv_sec = end_ns / SECOND_NS, .tv_nsec = end_ns % SECOND_NS};
 }
 
-static int write_slowly(const char *path, const char *bytes, size_t length, off_t offset, struct fuse_file_info *file) {
-    struct timespec end = schedule(length);
-    ssize_t written = pwrite(image, bytes, length, offset);
-    if (written < 0) {
+// Returns the result of a read or write when its time is over.
+static int finish(ssize_t count, struct timespec end) {
+    if (count < 0) {
         return -errno;
     }
     while (clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &end, NULL) == EINTR) {
     }
-    return (int)written;
+    return (int)count;
 }
 
-static int read_at_once(const char *path, char *bytes, size_t length, off_t offset, struct fuse_file_info *file) {
-    ssize_t count = pread(image, bytes, length, offset);
-    return count < 0 ? -errno : (int)count;
+static int write_slowly(const char *path, const char *bytes, size_t length, off_t offset, struct fuse_file_info *file) {
+    struct timespec end = schedule(length, latency_ns);
+    return finish(pwrite(image, bytes, length, offset), end);
+}
+
+static int read_slowly(const char *path, char *bytes, size_t length, off_t offset, struct fuse_file_info *file) {
+    struct timespec end = schedule(length, 0);
+    return finish(pread(image, bytes, length, offset), end);
 }
 
 static int describe(const char *path, struct stat *attributes, struct fuse_file_info *file) {
@@ -92,7 +97,7 @@ int main(int count, char **arguments) {
     const struct fuse_operations operations = {
         .init = configure,
         .getattr = describe,
-        .read = read_at_once,
+        .read = read_slowly,
         .write = write_slowly,
     };
     return fuse_main(sizeof options / sizeof *options, options, &operations, NULL);
