@@ -2,7 +2,7 @@
 //!
 //! Freeing space takes as long as reading or writing a checkpoint. A log at full speed would reach its quota first, and
 //! then all writes would wait. Instead, each batch is followed by a pause, and the node sees a disk that gets slower.
-//! Overload control then holds heavy writers back, while light ones go on.
+//! Overload control then holds heavy writers back, and no batch waits for long.
 //!
 //! The rate falls with the square of the remaining space. So after t seconds, 1/(1 + t) of the space is left: a large
 //! checkpoint gets minutes, and a small one costs little.
