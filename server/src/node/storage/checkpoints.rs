@@ -331,6 +331,11 @@ impl Checkpoints {
         }
     }
 
+    /// The size of the older checkpoint, if another thread may have removed it by now.
+    pub(super) fn removing_bytes(&self) -> u64 {
+        if self.is_making_room { self.file_bytes[0] } else { 0 }
+    }
+
     /// Whether the older checkpoint cannot go, because the newest is damaged.
     pub(super) fn needs_older(&self) -> bool {
         self.made_room_at == self.newest && self.previous != self.newest && !self.is_making_room

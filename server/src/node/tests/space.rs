@@ -331,6 +331,29 @@ fn a_disk_that_is_really_full_is_refused_at_once_also_while_the_node_frees_space
 }
 
 #[test]
+fn a_checkpoint_that_was_just_removed_does_not_count_both_as_a_file_and_as_free_space() {
+    let mut world = World::with(1, 1, |settings| settings.checkpoint_interval_bytes = MIB).form();
+    for key in 0..80 {
+        put(&mut world, key % 32).receipt();
+        pass(&mut world, 1 << 40);
+    }
+    assert_eq!(world.files(1, "checkpoint").len(), 2);
+    let size = used_bytes(&world) + 3 * MIB;
+    // The node learns nothing of the removal before the next measurement.
+    while world.files(1, "checkpoint").len() == 2 {
+        world.event(1, Event::FreeSpace(Some(size - used_bytes(&world))));
+        world.advance(HEARTBEAT);
+        let machine = world.machine(1);
+        std::mem::take(&mut machine.effects.transfers)
+            .into_iter()
+            .for_each(|command| _ = machine.transfer(command));
+    }
+    let usable_bytes = space(&mut world).usable_bytes;
+    world.event(1, Event::FreeSpace(Some(size - used_bytes(&world))));
+    assert_eq!(space(&mut world).usable_bytes, usable_bytes);
+}
+
+#[test]
 fn no_write_waits_for_a_checkpoint_that_has_failed() {
     let mut world = freeing_space(1, 1);
     world.event(1, log_is_at_quota());

@@ -103,9 +103,13 @@ impl Storage {
     /// Takes the result of [`Effects::measure_disk`].
     pub(crate) fn measured(&mut self, free: Option<u64>) {
         let own = self.own_bytes().min(self.space.measuring.take().unwrap_or(u64::MAX));
+        let usable_max = own.saturating_add(free.unwrap_or(0));
+        // A checkpoint that is being removed may count as free space already. The log would then take that space twice.
+        let usable_min = usable_max.saturating_sub(self.checkpoints.removing_bytes());
+        let usable = self.space.usable().map_or(usable_max, |last| last.clamp(usable_min, usable_max));
         (self.space.free, self.space.is_measured) = (free, true);
         self.space.usable.rotate_right(1);
-        self.space.usable[0] = own.saturating_add(free.unwrap_or(0));
+        self.space.usable[0] = usable;
     }
 
     /// Called at each heartbeat interval. Frees disk space if it is short, and begins a checkpoint if one is due.
