@@ -33,7 +33,7 @@ pub(super) const MUTANTS: &[(Mutant, Option<u64>)] = &[
     (Mutant::SegmentNameNotSynced, None),
     (Mutant::CheckpointNameNotSynced, None),
     (Mutant::LogDroppedEarly, None),
-    (Mutant::VerifiedInCache, Some(235)),
+    (Mutant::VerifiedInCache, Some(247)),
     (Mutant::SessionsNotInCheckpoint, None),
     (Mutant::ReplayFromCheckpoint, None),
     (Mutant::VoteNotSynced, None),

@@ -64,21 +64,21 @@ const EVENTS: &[&str] = &[
 ];
 
 const MUTANTS: [(Mutant, Option<u64>); 17] = [
-    (Mutant::ReleaseWithoutHold, Some(14)),
+    (Mutant::ReleaseWithoutHold, Some(15)),
     (Mutant::WriteCheckedOnlyOnArrival, Some(6)),
     (Mutant::ReadCheckedOnlyOnArrival, Some(3)),
     (Mutant::FollowerReadsWithoutAsking, Some(2)),
     (Mutant::FollowerReusesAnswer, Some(2)),
     (Mutant::MovedNotRemembered, Some(10)),
     (Mutant::OwnershipBeforeSession, Some(25)),
-    (Mutant::OffsetNotRaised, Some(4)),
+    (Mutant::OffsetNotRaised, Some(5)),
     (Mutant::PageLoadedOutOfOrder, Some(15)),
     (Mutant::OldMoveExpected, Some(598)),
     (Mutant::TargetAbortsFirst, Some(8)),
     (Mutant::MoveBeforeSweep, Some(3)),
     (Mutant::MapGrantsSlots, Some(3)),
     (Mutant::ExpiryDuringHold, Some(206)),
-    (Mutant::NoProbe, Some(32)),
+    (Mutant::NoProbe, Some(64)),
     (Mutant::HiddenKeysShown, Some(5)),
     (Mutant::WatchResumesAtNow, Some(5)),
 ];
