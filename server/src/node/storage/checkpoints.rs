@@ -440,6 +440,21 @@ impl Storage {
         }
     }
 
+    /// Begins the checkpoint that is due at `index`, unless the log has taken its room since the last sweep.
+    #[cold]
+    pub(super) fn begin_regular_checkpoint(
+        &mut self,
+        index: Index,
+        replica: &Replica,
+        identity: &Identity,
+        effects: &mut impl Effects,
+    ) {
+        match self.budget(replica).may_fit_checkpoint() {
+            true => self.begin_checkpoint(index, replica, identity, effects),
+            false => self.checkpoints.taking = None,
+        }
+    }
+
     /// Begins a checkpoint of the current state. `index` is the last applied entry.
     pub(super) fn begin_checkpoint(
         &mut self,

@@ -216,7 +216,7 @@ impl Storage {
         effects.applied(entry);
         let extra_work = self.store.take_extra_work();
         if self.checkpoints.applied(entry.index, entry.bytes.len(), extra_work, self.store.bytes()) {
-            self.begin_checkpoint(entry.index, replica, identity, effects);
+            self.begin_regular_checkpoint(entry.index, replica, identity, effects);
         }
         extra_work
     }

@@ -238,6 +238,16 @@ fn a_regular_or_repeated_checkpoint_waits_for_room() {
 }
 
 #[test]
+fn a_regular_checkpoint_does_not_begin_if_the_log_has_just_taken_its_room() {
+    for (free, begun) in [(2 * TWO_BLOCKS, 0), (1024 * MIB, 1)] {
+        let mut world = World::with(1, 1, |settings| settings.checkpoint_interval_bytes = 20_000).form();
+        idle(&mut world, &[1], free);
+        (0..6).for_each(|_| _ = world.ask(1, write(Mutation::Delete { key: &[b'k'; 4000] })).receipt());
+        assert_eq!(world.machine(1).checkpoints.len(), begun);
+    }
+}
+
+#[test]
 fn a_checkpoint_for_a_follower_waits_for_room() {
     for (free, begun) in [(1000, 0), (1024 * MIB, 1)] {
         let mut world = World::formed(3, 2);
