@@ -5,13 +5,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::fake::calls::patient;
-use crate::fake::simulated::{Simulation, is_read, is_write, success};
-use crate::fake::{Fake, Peer, always, changes, nobody, store, value, written};
+use crate::fake::simulated::{OUT_OF_REACH, Simulation, is_read, is_write, success};
+use crate::fake::{Fake, Peer, always, changes, store, value, written};
 use async_io::Timer;
 use futures_lite::future::{block_on, poll_once, zip};
 use quorate_client::{Builder, Client, Consistency, Error, ReadFrom, Refusal, prefix};
-use quorate_protocol::parse;
-use quorate_protocol::request::{self, Operation, Request};
+use quorate_protocol::request::{self, Operation};
 use quorate_protocol::response::Outcome;
 
 fn reader<S: Into<String>>(servers: impl IntoIterator<Item = S>) -> Builder {
@@ -197,27 +196,24 @@ fn a_read_finds_the_one_replica_that_is_not_behind() {
     block_on(client.get("a")).unwrap();
 }
 
-/// Returns how long the first try of a call with a deadline of one hour may take, if the replica is behind.
-fn first_try_of_an_hour(answer: Outcome<'static>, call: impl FnOnce(&Client)) -> Duration {
-    let server = Fake::start();
-    let client = reader([&server.address, &nobody()]).deadline(Duration::from_secs(3600)).connect().unwrap();
-    let script = server.script(move |mut peer| {
-        let body = peer.frame().unwrap();
-        let request = parse::<Request<'_>>(&body).unwrap();
-        peer.answer(request.id, Outcome::Refused(Refusal::Behind { applied: 1 }));
-        let again = peer.id();
-        peer.answer(again, answer);
-        Duration::from_millis(request.deadline_ms.into())
-    });
-    call(&client);
-    script.join().unwrap()
-}
-
 #[test]
 fn a_replica_that_was_cut_off_keeps_no_read_and_no_watch_for_half_of_an_hour() {
-    let read = first_try_of_an_hour(value(1, b"v"), |client| drop(block_on(client.get("a")).unwrap()));
-    let watch = first_try_of_an_hour(changes(11, &[(11, "a")]), |client| {
-        block_on(client.watch(prefix(b"")).next()).unwrap().unwrap();
-    });
-    assert!(read.max(watch) <= Duration::from_secs(10), "{read:?} {watch:?}");
+    let sim = Simulation::start();
+    let is_watch = |operation: &Operation<'_>| matches!(operation, Operation::Watch { .. });
+    for watches in [false, true] {
+        let is_first = Cell::new(true);
+        let server = sim.serve(move |request| match is_first.take() {
+            true => Some(Outcome::Refused(Refusal::Behind { applied: 1 })),
+            false if is_watch(&request.operation) => Some(changes(11, &[(11, "a")])),
+            false => success(request),
+        });
+        let builder = reader([server.address(), OUT_OF_REACH.into()]);
+        let client = builder.deadline(Duration::from_secs(3600)).connect().unwrap();
+        match watches {
+            true => _ = sim.run(client.watch(prefix(b"")).next()).unwrap().unwrap(),
+            false => _ = sim.run(client.get("a")).unwrap(),
+        }
+        let deadlines_ms = server.deadlines_ms(|operation| is_read(operation) || is_watch(operation));
+        assert!(deadlines_ms.len() >= 2 && deadlines_ms[0] <= 10_000, "{deadlines_ms:?}");
+    }
 }
