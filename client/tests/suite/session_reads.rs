@@ -9,7 +9,7 @@ use crate::fake::simulated::{OUT_OF_REACH, Simulation, is_read, is_write, succes
 use crate::fake::{Fake, Peer, always, changes, store, value, written};
 use async_io::Timer;
 use futures_lite::future::{block_on, poll_once, zip};
-use quorate_client::{Builder, Client, Consistency, Error, ReadFrom, Refusal, prefix};
+use quorate_client::{Builder, Consistency, Error, ReadFrom, Refusal, prefix};
 use quorate_protocol::request::{self, Operation};
 use quorate_protocol::response::Outcome;
 
