@@ -113,6 +113,11 @@ pub(super) fn is_unauthenticated(error: &Error) -> bool {
     error.reason() == Reason::Unauthenticated && !error.is_stranger()
 }
 
+/// Whether a command was refused, with no effect, because its client belongs to no user.
+pub(super) fn is_no_auth(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(error) if error.starts_with("NOAUTH"))
+}
+
 /// Whether an error reply says that the write may have happened.
 pub(super) fn is_outcome_unknown(error: &str) -> bool {
     error.starts_with("UNKNOWN")

@@ -60,7 +60,8 @@ pub(crate) struct Proxy {
     /// All connections read into this, so that an idle one needs no buffer.
     pub(super) scratch: RefCell<Vec<u8>>,
     pub(super) is_stopping: Cell<bool>,
-    pub(super) stopping: Event,
+    /// Wakes the connections that wait for input, when the proxy stops or a user is logged out.
+    pub(super) interruption: Rc<Event>,
     pub(super) closed: Event,
     /// Whether the advice to use `--order slot` is still to be given.
     owes_advice: Cell<bool>,
@@ -85,15 +86,16 @@ impl Proxy {
             splitting: settings.splitting,
             spreads_reads: settings.spreads_reads,
         };
+        let interruption = Rc::new(Event::new());
         Ok(Rc::new(Self {
             counts,
             settings,
-            users: Users::new(common, builder, own_token)?,
+            users: Users::new(common, builder, own_token, interruption.clone())?,
             executor,
             started: Instant::now(),
             scratch: vec![0; 64 << 10].into(),
             is_stopping: Cell::new(false),
-            stopping: Event::new(),
+            interruption,
             closed: Event::new(),
             owes_advice,
             warnings,
@@ -135,7 +137,7 @@ impl Proxy {
     /// Lets the connections answer what they have received, and ends the sessions in the cluster.
     pub(crate) async fn stop(&self) {
         self.is_stopping.set(true);
-        self.stopping.notify(usize::MAX);
+        self.interruption.notify(usize::MAX);
         let all_closed = async {
             while self.counts.connections.get() > 0 {
                 self.closed.listen().await;

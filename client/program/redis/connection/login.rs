@@ -5,24 +5,32 @@ use quorate_protocol::user::name_in_token;
 use super::about::{REDIS_VERSION, client_name};
 use super::session::{Failure, Session};
 use crate::redis::commands::{Command, is};
+use crate::redis::engine::User;
 use crate::redis::errors::{FROM_ELSEWHERE, NO_AUTH, NO_USERS, SYNTAX, WRONG_PASSWORD, quoted};
 use crate::redis::resp::{self, Reply, Version};
 use crate::redis::token_state::TokenState;
 use crate::redis::users::{Admission, Denial, Login};
 
-const LOGGED_OUT: &str = "NOAUTH Authentication required: the token of this connection is no longer valid";
 const UNDECIDED: &str = "NOAUTH Authentication required: the cluster has not answered the last login";
 
 impl Session<'_> {
-    /// Logs the client out if its user has gone. A client without a login follows the proxy's own token.
+    /// Lets a client without a login follow the proxy's own token.
     pub(super) fn update_user(&mut self) {
-        let Some(user) = &self.user else { return };
-        let (users, origin) = (&self.proxy.users, self.proxy.origin(&self.peer));
-        if !self.has_logged_in {
-            self.user = users.without_login(origin).ok();
-        } else if users.admit(origin, Login::WithToken(user.token_state())) != Admission::Granted {
-            self.user = None;
+        if self.user.is_some() && !self.has_logged_in {
+            self.user = self.proxy.users.without_login(self.proxy.origin(&self.peer)).ok();
         }
+    }
+
+    /// Whether the client has logged in with a token that no longer counts.
+    pub(super) fn is_logged_out(&self) -> bool {
+        let admission =
+            |token| self.proxy.users.admit(self.proxy.origin(&self.peer), Login::WithToken(token));
+        self.login().is_some_and(|user| admission(user.token_state()) != Admission::Granted)
+    }
+
+    /// The user that the client has logged in as.
+    pub(super) fn login(&self) -> Option<&User> {
+        if self.has_logged_in { self.user.as_deref() } else { None }
     }
 
     pub(super) fn check_login(&mut self, command: &Command) -> Result<(), Reply> {
@@ -34,9 +42,6 @@ impl Session<'_> {
 
     /// Lets the client act as the proxy itself, if it may.
     fn go_without_login(&mut self) -> Result<(), Reply> {
-        if self.has_logged_in {
-            return Err(Reply::error(LOGGED_OUT));
-        }
         if self.is_login_undecided {
             return Err(Reply::error(UNDECIDED));
         }

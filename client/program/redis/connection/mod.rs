@@ -1,4 +1,8 @@
 //! One connection: it takes the commands that have come, has them answered in order, and then takes the next.
+//!
+//! A connection whose token is revoked ends without an error reply, as in Redis when a user is deleted. Libraries log in
+//! only on a new connection. Some send their unanswered commands again there, and others fail them. A reply before the
+//! end would cost a second command, which the application sends before its library has noticed the end.
 
 mod about;
 mod flush;
@@ -24,6 +28,7 @@ use self::session::{Accepted, Failure, Session};
 use self::stream::RespStream;
 use super::commands::Command;
 use super::engine::{Destination, UNITS_MAX};
+use super::errors::is_no_auth;
 use super::proxy::{Peer, Proxy};
 use super::resp::{ProtocolError, Reply};
 
@@ -43,6 +48,8 @@ struct Connection<'a, S> {
     stream: RespStream<'a, S>,
     session: Session<'a>,
     pipeline: Pipeline,
+    /// The latest replies, if they refuse a revoked token. They are sent only if another kind of reply follows them.
+    withheld: Vec<Reply>,
 }
 
 /// Serves one connection until it ends.
@@ -50,7 +57,7 @@ pub(super) async fn serve(proxy: &Proxy, socket: impl AsyncRead + AsyncWrite + U
     proxy.counts.connections.update(|count| count + 1);
     proxy.counts.connections_total.update(|count| count + 1);
     let (stream, session) = (RespStream::new(proxy, socket), Session::new(proxy, peer));
-    let mut connection = Connection { stream, session, pipeline: Pipeline::new() };
+    let mut connection = Connection { stream, session, pipeline: Pipeline::new(), withheld: Vec::new() };
     // A socket error is ignored, as it cannot be reported to the client.
     if connection.serve_commands().await.is_ok() {
         _ = connection.stream.close().await;
@@ -63,6 +70,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     async fn serve_commands(&mut self) -> io::Result<()> {
         let mut is_ending = false;
         loop {
+            if self.session.is_logged_out() || !self.withheld.is_empty() {
+                return Ok(());
+            }
             // The pipeline is empty here, so all its commands have one user.
             self.session.update_user();
             let mut bytes = 0;
@@ -77,6 +87,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                 self.stream.send_down_to(self.session.room()).await?;
                 self.run_round_and_reply().await;
                 has_new_input |= self.receive_after_outage().await;
+            }
+            if !self.withheld.is_empty() {
+                return Ok(());
             }
             let alone = if let Pause::Alone(command) = &pause { command.weight() } else { 0 };
             self.stream.bytes_beside = self.session.bytes_held() + alone;
@@ -98,8 +111,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                     self.stream.send_down_to(self.session.room()).await?;
                     let reply = Box::pin(self.alone(&command)).await;
                     self.receive_after_outage().await;
-                    self.session.proxy.counts.refusals.note(command.name(), &reply);
-                    self.stream.reply(&reply, self.session.version);
+                    if is_no_auth(&reply) {
+                        self.check_token().await;
+                    }
+                    self.reply(command.name(), reply);
                     if command.name() == "quit" {
                         return Ok(());
                     }
@@ -139,10 +154,31 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         if let Some(user) = &self.session.user {
             self.pipeline.run_round(self.session.proxy, user, &mut self.session.copies).await;
         }
+        let mut has_checked_token = false;
         while let Some((name, reply)) = self.pipeline.pop() {
-            self.session.proxy.counts.refusals.note(name, &reply);
-            self.stream.reply(&reply, self.session.version);
+            if is_no_auth(&reply) && !mem::replace(&mut has_checked_token, true) {
+                self.check_token().await;
+            }
+            self.reply(name, reply);
         }
+    }
+
+    async fn check_token(&self) {
+        if let Some(user) = self.session.login() {
+            Box::pin(self.session.proxy.users.check_after_refusal(user)).await;
+        }
+    }
+
+    fn reply(&mut self, name: &'static str, reply: Reply) {
+        self.session.proxy.counts.refusals.note(name, &reply);
+        if is_no_auth(&reply) && self.session.is_logged_out() {
+            return self.withheld.push(reply);
+        }
+        // A command that may have had an effect needs its reply, or a library would send it again.
+        for earlier in self.withheld.drain(..) {
+            self.stream.reply(&earlier, self.session.version);
+        }
+        self.stream.reply(&reply, self.session.version);
     }
 
     /// After a new outage, takes the input that has come meanwhile, so that it does not wait for the same shard again.

@@ -72,7 +72,7 @@ pub(super) struct Session<'a> {
     pub(super) id: u64,
     /// None while the client has to log in.
     pub(super) user: Option<Rc<User>>,
-    /// Whether the client has logged in. It then never acts as the proxy, even after its user has gone.
+    /// Whether the client has logged in. It then never acts as the proxy.
     pub(super) has_logged_in: bool,
     /// Whether the last login has got no verdict. The client's commands may then be those of a user of another cluster
     /// than the proxy's own.

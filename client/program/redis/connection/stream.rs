@@ -55,7 +55,7 @@ pub(super) struct RespStream<'a, S> {
     needs_flush: bool,
     /// Sending has failed. Replies are dropped from then on, but the commands that have come are still carried out.
     is_mute: bool,
-    stopping: EventListener,
+    interruption: EventListener,
     /// The memory that the session and the pipeline hold. It is counted in `held` together with the buffers.
     pub(super) bytes_beside: usize,
     held: Held<'a>,
@@ -65,7 +65,6 @@ pub(super) struct RespStream<'a, S> {
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin> RespStream<'a, S> {
     pub(super) fn new(proxy: &'a Proxy, socket: S) -> Self {
-        let stopping = proxy.stopping.listen();
         Self {
             proxy,
             socket,
@@ -74,7 +73,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RespStream<'a, S> {
             output: Buffer::default(),
             needs_flush: false,
             is_mute: false,
-            stopping,
+            interruption: proxy.interruption.listen(),
             bytes_beside: 0,
             held: proxy.counts.hold(),
             deadline: None,
@@ -95,11 +94,18 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RespStream<'a, S> {
         }
     }
 
-    /// Waits for more input, and sends replies meanwhile. Returns false if none will come, or the proxy stops.
+    /// Waits for more input or a logout, and sends replies meanwhile. Returns false if no input will come, or the proxy
+    /// stops.
     pub(super) async fn receive(&mut self) -> io::Result<bool> {
-        self.wait(|stream, cx| match stream.proxy.is_stopping.get() || stream.stopping.poll(cx).is_ready() {
-            true => Poll::Ready(Ok(false)),
-            false => stream.poll_receive(cx),
+        self.wait(|stream, cx| {
+            if stream.proxy.is_stopping.get() {
+                return Poll::Ready(Ok(false));
+            }
+            if stream.interruption.poll(cx).is_ready() {
+                stream.interruption = stream.proxy.interruption.listen();
+                return Poll::Ready(Ok(true));
+            }
+            stream.poll_receive(cx)
         })
         .await
     }

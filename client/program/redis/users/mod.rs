@@ -16,6 +16,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use event_listener::Event;
 use futures_lite::future::zip;
 use quorate_client::internal::{Heritage, demand_users, is_same_cluster, join_all, with_token, within};
 use quorate_client::{Builder, Error, Reason};
@@ -55,11 +56,18 @@ pub(super) struct Users {
     tries: Semaphore,
     /// Whether the cluster of the logins has users.
     finding: Cell<Finding>,
+    /// Notified when connections may have lost their user.
+    logout: Rc<Event>,
     common: Common,
 }
 
 impl Users {
-    pub(super) fn new(common: Common, builder: Builder, own_token: Option<&str>) -> Result<Self, Error> {
+    pub(super) fn new(
+        common: Common,
+        builder: Builder,
+        own_token: Option<&str>,
+        logout: Rc<Event>,
+    ) -> Result<Self, Error> {
         let (client, driver) = demand_users(own_token.into_iter().fold(builder, Builder::token)).build()?;
         Ok(Self {
             own: Rc::new(User::new(&common, client, driver, own_token)).into(),
@@ -68,6 +76,7 @@ impl Users {
             has_had_login: Cell::new(false),
             tries: Semaphore::new(CONCURRENT_LOGINS_MAX),
             finding: Cell::default(),
+            logout,
             common,
         })
     }
@@ -135,7 +144,23 @@ impl Users {
                 _ = self.exist(self.timeout()).await;
             }
         };
+        let cluster = self.finding.get().cluster;
         zip(join_all(users.iter().map(|user| self.refresh(user)).collect()), refresh_existence).await;
+        if cluster != self.finding.get().cluster || users.iter().any(|user| user.token_state().is_refused()) {
+            self.logout.notify(usize::MAX);
+        }
+    }
+
+    /// Asks at once about a user whose command was refused for its token. The refusal alone is no verdict, as it may come
+    /// from a shard that has missed the user.
+    pub(super) async fn check_after_refusal(&self, user: &User) {
+        if user.token_state().is_refused() {
+            return;
+        }
+        user.ask_lowest(self.timeout()).await;
+        if user.token_state().is_refused() {
+            self.logout.notify(usize::MAX);
+        }
     }
 
     async fn refresh(&self, user: &Rc<User>) {

@@ -88,6 +88,7 @@ fn a_proxy_without_a_token_uses_a_cluster_without_users_beside_one_that_refuses_
 }
 
 #[test]
+#[ignore = "slow: needs an address beyond loopback"]
 fn logins_go_to_the_cluster_that_knows_the_user_and_outlast_the_other() {
     let (real, host) = (closed(), Host::new());
     let late = real.administer("users add late");
@@ -180,7 +181,7 @@ fn a_token_that_only_a_cluster_without_users_has_accepted_chooses_again_when_tha
     let [real, mut chosen] = clusters;
     add("", &servers(&real), &["root", "--admin"]);
     chosen.kill_leader().unwrap();
-    wait_for("the logout", || open.ask("PING").starts_with("-NOAUTH").then_some(()));
+    open.assert_ends();
     wait_for("the verdict", || proxy.connect().ask(&login).starts_with("-WRONGPASS").then_some(()));
 }
 

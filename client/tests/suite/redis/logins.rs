@@ -66,6 +66,7 @@ fn ask(client: &mut BufReader<Encrypted>, command: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow: needs an address beyond loopback"]
 fn a_proxy_beside_a_cluster_without_users_opens_it_to_other_machines_only_if_it_trusts_the_network() {
     let (cluster, host) = (builder(1).start().unwrap(), Host::new());
     let proxy = Proxy::start(&cluster, &host.options());
@@ -85,7 +86,7 @@ fn no_other_machine_has_access_while_the_cluster_has_lost_its_users() {
     let mut open = connect_as_remote(&proxy, &host);
     assert_eq!(ask(&mut open, &format!("AUTH {}", site.root)), "+OK");
     site.administer("users remove root --open-cluster");
-    wait_for("the logout", || ask(&mut open, "SET a 1").starts_with("-NOAUTH").then_some(()));
+    assert_eq!(open.read(&mut [0]).unwrap(), 0, "the connection ends");
     assert!(log_in(&site.root).contains("has no users"));
 
     // New logins notice both changes at once.
@@ -143,16 +144,33 @@ fn a_removed_node_that_lacks_a_new_user_has_no_say() {
 
 #[test]
 #[ignore = "slow: waits for real timeouts"]
-fn a_removed_user_is_logged_out_and_does_not_get_the_permissions_of_the_proxy() {
+fn the_idle_connection_of_a_removed_user_ends() {
     let site = Site::start(1);
     let app = site.administer("users add app");
     let proxy = Proxy::start(&site.cluster, &[]);
     let mut raw = proxy.connect();
     assert_eq!(raw.ask(&format!("AUTH {app} ; EVAL 'return 1' 0")), "+OK ; :1");
     site.administer("users remove app");
-    wait_for("the logout", || raw.ask("EVAL 'return 1' 0").starts_with("-NOAUTH").then_some(()));
-    let replies = raw.ask(&format!("HELLO 2 ; SET a 1 ; AUTH {} ; SET a 1", site.root));
-    assert_eq!(kinds(&replies), ["-NOAUTH", "-NOAUTH", "+OK", "+OK"]);
+    raw.assert_ends();
+}
+
+#[test]
+fn a_revoked_token_ends_its_connections_without_a_reply_and_no_others() {
+    let site = Site::start(1);
+    let old = site.administer("users add app --read a --write a");
+    let new = site.administer("users new-token app");
+    let proxy = Proxy::start(&site.cluster, &[]);
+    let [mut busy, mut idle, mut renewed] = [&old, &old, &new].map(|token| {
+        let mut raw = proxy.connect();
+        assert_eq!(raw.ask(&format!("AUTH {token} ; SET a 1")), "+OK ; +OK");
+        raw
+    });
+    site.administer("users new-token app --drop-old");
+    busy.send("INCR a\r\nGET a\r\nINCR a\r\n");
+    busy.assert_ends();
+    idle.assert_ends();
+    assert_eq!(kinds(&proxy.connect().ask(&format!("AUTH {old}"))), ["-WRONGPASS"]);
+    assert_eq!(renewed.ask("INCR a"), ":2");
 }
 
 #[test]
@@ -252,7 +270,7 @@ fn a_token_that_was_revoked_while_it_had_no_connection_does_not_log_in_during_an
     for (name, token) in [("first", first), ("second", second)] {
         let mut raw = log_in(&token);
         site.administer(&format!("users remove {name}"));
-        wait_for("the logout", || raw.ask("PING").starts_with("-NOAUTH").then_some(()));
+        raw.assert_ends();
     }
     site.cluster.kill_leader().unwrap();
     assert!(proxy.connect().ask(&format!("AUTH {idle}")).starts_with("-UNAVAILABLE"));
@@ -293,6 +311,7 @@ fn a_shard_that_has_missed_a_user_does_not_refuse_its_known_token_while_the_lowe
 }
 
 #[test]
+#[ignore = "slow: needs an address beyond loopback"]
 fn a_known_token_logs_in_without_a_request_to_the_cluster() {
     const LOGINS: usize = 200;
     let (site, host) = (Site::start(1), Host::new());
@@ -309,6 +328,7 @@ fn a_known_token_logs_in_without_a_request_to_the_cluster() {
 }
 
 #[test]
+#[ignore = "slow: needs an address beyond loopback"]
 fn new_tokens_log_in_after_the_only_named_node_has_died() {
     let (mut site, host) = (Site::start(3), Host::new());
     let app = site.administer("users add app");

@@ -116,6 +116,15 @@ impl Raw {
     }
 
     /// Reads one reply, without the lengths of its strings. It is empty if the connection was closed.
+    /// Waits until the proxy ends the connection, which must have no further reply.
+    #[track_caller]
+    pub(crate) fn assert_ends(&mut self) {
+        match self.0.read(&mut [0]) {
+            Ok(bytes) => assert_eq!(bytes, 0, "{}", self.reply()),
+            Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset),
+        }
+    }
+
     pub(crate) fn reply(&mut self) -> String {
         let mut line = String::new();
         self.0.read_line(&mut line).unwrap();

@@ -46,9 +46,9 @@ fn a_connection_has_the_permissions_of_the_user_that_it_has_logged_in_as() {
     assert_eq!(kinds(&raw.ask(&format!("RESET ; GET app:a ; AUTH {app}"))), ["+RESET", "-NOAUTH", "+OK"]);
 
     administer(&["users", "remove", "app"]);
-    assert_eq!(kinds(&raw.ask("GET app:a")), ["-NOAUTH"]);
-    assert_eq!(kinds(&proxy.connect().ask(&format!("AUTH {app} ; GET app:a")))[1], "-NOAUTH");
-    wait_for("the next check", || raw.ask(&format!("AUTH {app}")).starts_with("-WRONGPASS").then_some(()));
+    raw.send("GET app:a\r\n");
+    raw.assert_ends();
+    assert_eq!(kinds(&proxy.connect().ask(&format!("AUTH {app} ; GET app:a"))), ["-WRONGPASS", "-NOAUTH"]);
     administer(&["users", "add", "anonymous", "--read", "app:"]);
     let mut raw = proxy.connect();
     wait_for("the proxy notices that the cluster is open", || (raw.ask("GET app:a") == "$3").then_some(()));
