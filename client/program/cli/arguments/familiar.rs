@@ -25,6 +25,7 @@ const COMMANDS: &[(&[&str], &str)] = &[
     (&["lease"], "keys have their own expiry: use `quorate set KEY VALUE --ttl 30s`"),
     (&["txn", "multi"], "use `quorate cas`, or the conditions of `quorate set`"),
     (&["flushall", "flushdb"], "use `quorate delete --prefix PREFIX`"),
+    (&["select"], "give each command `--database N`"),
     (&["ping", "info", "dbsize", "role", "endpoint", "alarm"], "use `quorate status`"),
     (&["subscribe", "psubscribe", "monitor"], "use `quorate watch PREFIX`"),
     (&["elect"], "use `quorate lock`"),
@@ -78,25 +79,37 @@ pub(super) fn advised(mut error: clap::Error, words: &[OsString]) -> clap::Error
     error
 }
 
-/// Refuses two familiar forms that would end with exit code 0, but do something else than the user means.
+/// Refuses `-h HOST COMMAND`, which would print the help and end with exit code 0.
 pub(super) fn check(words: &[OsString]) -> Result<(), clap::Error> {
-    let is_option_of_put = |word: &OsString| {
-        ["--lease", "--ignore-lease", "--ignore-value", "--prev-kv"]
-            .contains(&word.to_string_lossy().split('=').next().unwrap_or_default())
-    };
-    let options = words.split(|word| word == "--").next().unwrap_or_default();
-    let message = match options {
+    match words.split(|word| word == "--").next().unwrap_or_default() {
         [program, help, host, _, ..]
             if help == "-h" && unknown_command(&[program.clone(), host.clone()]).is_some() =>
         {
-            "-h prints the help: to name a node, use `--servers HOST:PORT`"
+            let message = "-h prints the help: to name a node, use `--servers HOST:PORT`";
+            Err(arguments::command::<Arguments>().error(ErrorKind::UnknownArgument, message))
         }
-        [.., put, _, value] if put == "put" && is_option_of_put(value) => {
-            "this option of etcdctl would be stored as the value: see `quorate set --help`"
-        }
-        _ => return Ok(()),
-    };
-    Err(arguments::command::<Arguments>().error(ErrorKind::UnknownArgument, message))
+        _ => Ok(()),
+    }
+}
+
+/// The command line for `put`, if that is the command. Its value may begin with a dash only after `--`, as in etcdctl.
+/// Without a value, that program reads standard input, so an option would otherwise overwrite the key.
+pub(super) fn command_of_put(words: &[OsString]) -> Option<clap::Command> {
+    if !words.iter().any(|word| word == "put") {
+        return None;
+    }
+    let with_set =
+        |change: fn(clap::Command) -> _| arguments::command::<Arguments>().mut_subcommand("set", change);
+    let without_alias = with_set(|set| set.alias(None)).try_get_matches_from(words);
+    let is_put = without_alias.is_err_and(|error| {
+        error.get(ContextKind::InvalidSubcommand) == Some(&ContextValue::String("put".into()))
+    });
+    // `mut_arg` would move the value behind the other arguments.
+    is_put.then(|| {
+        with_set(|set| {
+            set.mut_args(|arg| if arg.is_positional() { arg.allow_hyphen_values(false) } else { arg })
+        })
+    })
 }
 
 fn advice(table: &[(&[&str], &'static str)], word: &str) -> Option<&'static str> {
@@ -132,7 +145,10 @@ mod tests {
         for (familiar, own) in [
             ("SET SET Value", "set SET Value"),
             ("put a 1", "set a 1"),
-            ("PUT a -h", "set a -h"),
+            ("PUT a -- -h", "set a -h"),
+            ("put a - --ttl 1s", "set a - --ttl 1s"),
+            ("SET put -h", "set -- put -h"),
+            ("--token-file put set a --lease=7", "--token-file put set a -- --lease=7"),
             ("--token-file GET GET GET", "--token-file GET get GET"),
             ("DEL a", "delete a"),
             ("del --prefix a", "delete --prefix a"),
@@ -153,6 +169,8 @@ mod tests {
             ("SCAN 0", "no cursor"),
             ("exists a", "quorate get KEY"),
             ("expire a 10", "quorate ttl KEY"),
+            ("SELECT 1", "--database N"),
+            ("put a --endpoints=http://a:1", "--servers"),
             ("backup", "quorate-server backup"),
             ("member list", "`quorate members`"),
             ("scan --count 5", "--limit N"),
@@ -164,7 +182,20 @@ mod tests {
             assert!(said.contains(expected) && said.matches("tip:").count() == 1, "{said}");
         }
         assert!(parsed("-h db1 SET a 1").unwrap_err().contains("to name a node"));
-        assert!(parsed("PUT a --lease=7").is_err() && parsed("put a -- --lease=7").is_ok());
         assert!(parsed("stauts").unwrap_err().contains("'status'"));
+    }
+
+    #[test]
+    fn put_stores_no_option_as_the_value_and_set_stores_each() {
+        for option in ["--lease=7", "--user=root:SECRET", "--prev-kv", "-wjson", "-5", "-h"] {
+            for line in ["put a #", "PUT a #", "--timeout 1s put --ttl 1s a # --acks 1"] {
+                let said = parsed(&line.replace('#', option)).unwrap_err();
+                assert!(!said.contains("SECRET"), "{said}");
+            }
+            assert_eq!(
+                parsed(&format!("put a -- {option}")).unwrap(),
+                parsed(&format!("set a {option}")).unwrap()
+            );
+        }
     }
 }

@@ -19,12 +19,17 @@ const PUT_ASIDE: u8 = 0;
 /// Parses the command line. Its first argument is the program's name.
 pub(in crate::cli) fn parse(arguments: Vec<OsString>) -> Result<Arguments, clap::Error> {
     familiar::check(&arguments)?;
-    match quorate_command_line::arguments::parse::<Arguments>(arguments.clone()) {
+    let put = familiar::command_of_put(&arguments);
+    let is_put = put.is_some();
+    let command = put.unwrap_or_else(quorate_command_line::arguments::command::<Arguments>);
+    match quorate_command_line::arguments::parse_as::<Arguments>(command, arguments.clone()) {
         Err(error) if error.kind() == ErrorKind::InvalidSubcommand && !has_token(&error.to_string()) => {
             familiar::with_lower_case_command(&arguments)
                 .map_or_else(|| Err(familiar::advised(error, &arguments)), parse)
         }
-        Err(error) if error.kind() == ErrorKind::DisplayHelp => with_help_as_data(arguments).ok_or(error),
+        Err(error) if error.kind() == ErrorKind::DisplayHelp && !is_put => {
+            with_help_as_data(arguments).ok_or(error)
+        }
         // The user has given an access token where none belongs, for example to `--position`.
         // The error would print this secret, so replace the error.
         Err(error) if has_token(&error.to_string()) => {
