@@ -171,7 +171,7 @@ impl Storage {
     fn bound_quota_wait(&mut self) {
         if self.disk.give_up_quota_wait() {
             tracing::error!(
-                "no free space for the log beside the next checkpoint, so writes are refused: {}",
+                "no free space for the log beside the next checkpoint, so this node stores no writes: {}",
                 self.space_advice()
             );
         }

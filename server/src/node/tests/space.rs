@@ -189,6 +189,23 @@ fn a_leader_reports_a_lack_exactly_while_it_refuses_and_names_the_follower() {
 }
 
 #[test]
+fn a_shortage_names_the_threshold_that_was_crossed_and_the_planned_size() {
+    for (free, threshold) in
+        [(40 * MIB, "less than 68 MiB"), (4 * MIB, "less than 7 MiB"), (MIB / 2, "too little")]
+    {
+        let mut world = World::formed(3, 2);
+        (0..32).for_each(|key| _ = put(&mut world, key).receipt());
+        idle(&mut world, &[3], free);
+        let health = world.machine(3).node.health();
+        let text = &health.problem(ProblemKind::DiskLow).unwrap().text;
+        assert!(
+            text.contains(&format!("for 1 MiB of data is {threshold}")) && text.contains("give it 516 MiB"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn a_leader_stays_and_deletes_if_its_followers_or_all_nodes_lack_room() {
     let (mut world, leader) = World::elected(3, 2);
     world.ask(leader, set("0", &"v".repeat(VALUE_BYTES))).receipt();
