@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use quorate_client::load::Record;
+use quorate_command_line::process::Stat;
 use smol::Timer;
 
 use super::RunContext;
@@ -81,6 +82,7 @@ impl Stage {
     }
 
     async fn rss_at_rest(&mut self) -> anyhow::Result<u64> {
+        ensure!(can_see_processes(), "the memory of a restart can be measured only on Linux");
         let busy = || {
             format!("the servers were still busy after {} without load", format_duration(BACKGROUND_TIME_MAX))
         };
@@ -88,14 +90,14 @@ impl Stage {
     }
 
     /// Waits until the system has ended its background work, such as a checkpoint. Returns the resident memory
-    /// of its largest process. None if it stays busy, or runs elsewhere.
+    /// of its largest process. None if it stays busy, or cannot be observed.
     async fn rest(&mut self) -> anyhow::Result<Option<u64>> {
         let rests = |usage: &Usage| {
             usage.cpu_s() < REST_CPU_SHARE * REST_TIME.as_secs_f64()
                 && usage.storage_write_bytes.is_none_or(|bytes| bytes < REST_WRITE_BYTES)
         };
         let deadline = Instant::now() + BACKGROUND_TIME_MAX;
-        while Instant::now() < deadline && !self.system.processes().is_empty() {
+        while can_see_processes() && Instant::now() < deadline && !self.system.processes().is_empty() {
             let processes = self.system.processes();
             let begin = Snapshot::take(processes.clone());
             Timer::after(REST_TIME).await;
@@ -110,4 +112,9 @@ impl Stage {
         }
         Ok(None)
     }
+}
+
+/// macOS has no `/proc`.
+fn can_see_processes() -> bool {
+    Stat::of(std::process::id()).is_some()
 }

@@ -20,8 +20,8 @@ use socket2::{Domain, Socket, Type};
 
 /// First port of the first port range that a new cluster tries. A cluster listens on the first port of its
 /// range to reserve its address. If another program blocks a port of the range, the cluster tries the next
-/// range.
-const FIRST_PORT: u16 = 7400;
+/// range. On macOS, a lower range would take the default ports of nodes and clients.
+const FIRST_PORT: u16 = 7900;
 
 /// In a cluster's port range, node i serves clients at this offset + i.
 const CLIENT_PORTS: u16 = 0;

@@ -23,6 +23,7 @@ pub mod duration;
 pub mod escapes;
 #[cfg(unix)]
 pub mod export;
+#[cfg(unix)]
 pub mod hangup;
 pub mod help;
 pub mod http;

@@ -155,9 +155,10 @@ async fn reader_gone() -> Result<(), Failure> {
         return pending().await;
     }
     // A separate thread polls the pipe, and only for errors. The async runtime would also wake up when the
-    // pipe is readable, which is possible for a pipe that is open in both directions.
+    // pipe is readable, which is possible for a pipe that is open in both directions. Linux always reports a hang-up,
+    // but macOS only on request.
     smol::unblock(move || {
-        let mut pipe = [PollFd::new(&out, PollFlags::empty())];
+        let mut pipe = [PollFd::new(&out, PollFlags::HUP)];
         retry_on_intr(|| poll(&mut pipe, None)).map_err(io::Error::from)
     })
     .await?;

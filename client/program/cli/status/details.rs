@@ -44,10 +44,8 @@ fn log(status: &Status<'_>) -> String {
 
 fn store(status: &Status<'_>) -> String {
     let Status { keys, store_bytes, memory_bytes, memory_bytes_max, .. } = status;
-    format!(
-        "{} with {store_bytes} bytes; takes {memory_bytes} of {memory_bytes_max} bytes of memory",
-        count(*keys, "key")
-    )
+    let limit = if *memory_bytes_max == u64::MAX { String::new() } else { format!(" of {memory_bytes_max}") };
+    format!("{} with {store_bytes} bytes; takes {memory_bytes}{limit} bytes of memory", count(*keys, "key"))
 }
 
 fn clients(status: &Status<'_>) -> String {

@@ -17,9 +17,9 @@
 //! # Invariants
 //!
 //! - A socket counts as readable until a receive returns fewer bytes than its buffer can hold. Data that
-//!   comes later causes a new event. Linux promises that for streams (epoll(7)); on other systems a socket
-//!   must be read until it is empty. The end of the stream causes no further event, so the reactor remembers
-//!   it.
+//!   comes later causes a new event. Linux promises that for streams (epoll(7)), and macOS does the same
+//!   (`soreceive` and `tcp_input` in its kernel). The end of the stream causes no further event, so the reactor
+//!   remembers it.
 //! - Other threads write to the loop's waker only while the loop sleeps.
 
 use std::cell::{Cell, RefCell};
@@ -372,10 +372,13 @@ impl Socket {
     pub(crate) fn shut_down(&self) {
         // An error means that the connection is already closed.
         let _ = self.stream.shutdown(Shutdown::Both);
-        // The system also reports the shutdown, but a busy loop polls late, and the descriptor would stay open until
-        // then.
-        self.readiness.is_readable.set(true);
-        self.readiness.reader.take().into_iter().for_each(Waker::wake);
+        // Linux also reports the shutdown, but a busy loop polls late, and the descriptor would stay open until
+        // then. macOS reports nothing if the other side has already ended its half.
+        let Readiness { is_readable, is_writable, reader, writer, .. } = &*self.readiness;
+        for (is_ready, waiting) in [(is_readable, reader), (is_writable, writer)] {
+            is_ready.set(true);
+            waiting.take().into_iter().for_each(Waker::wake);
+        }
     }
 }
 

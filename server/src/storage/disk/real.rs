@@ -20,6 +20,9 @@ use super::{Disk, DiskFile, FileId, is_shortage, pool};
 const DESCRIPTOR_PATIENCE: Duration = Duration::from_secs(5);
 const DESCRIPTOR_RETRY: Duration = Duration::from_millis(10);
 
+/// The unit of `st_blocks`, on every file system.
+const STAT_BLOCK_BYTES: u64 = 512;
+
 /// The machine's own file system. Only the account of this process has access to the files and directories that
 /// it creates, because they hold all keys and values.
 #[derive(Clone, Copy, Debug, Default)]
@@ -264,10 +267,15 @@ impl DiskFile for File {
     }
 
     fn allocate(&self, length: u64) -> io::Result<()> {
+        // On macOS, the call would reserve the whole length once more (`F_PEOFPOSMODE` in fcntl(2)).
+        let file = retry_if_interrupted(|| self.metadata())?;
+        if file.len() >= length && file.blocks() * STAT_BLOCK_BYTES >= file.len() {
+            return Ok(());
+        }
         match retry_on_intr(|| fallocate(self, FallocateFlags::empty(), 0, length)) {
             // This file system cannot reserve space. So a later write may still fail because the disk is
             // full.
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => self.set_len(length),
+            Err(Errno::NOTSUP | Errno::NOSYS) => self.set_len(length),
             other => Ok(other?),
         }
     }
@@ -288,6 +296,18 @@ mod tests {
             }
             Err(error) => assert_eq!(error.kind(), io::ErrorKind::Unsupported),
         }
+    }
+
+    #[test]
+    fn a_file_is_allocated_only_if_it_lacks_blocks() {
+        let (file, path) = tempfile::NamedTempFile::new().unwrap().into_parts();
+        // Every attempt to allocate fails through this handle.
+        let read_only = File::open(&path).unwrap();
+        file.set_len(1 << 20).unwrap();
+        assert!(read_only.allocate(1 << 20).is_err(), "the file has a hole");
+        file.allocate(1 << 20).unwrap();
+        read_only.allocate(1 << 20).unwrap();
+        assert!(read_only.allocate(2 << 20).is_err());
     }
 
     #[test]
