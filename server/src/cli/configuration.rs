@@ -84,6 +84,13 @@ impl Configuration {
         }
     }
 
+    /// Warns if the file names no data directory, and the usual one hides another.
+    pub(super) fn hidden_data(&self) -> Option<String> {
+        let is_named =
+            self.value("data").is_some() || env::var_os("QUORATE_DATA").is_some_and(|data| !data.is_empty());
+        if is_named { None } else { usual_data::warning(&self.data()) }
+    }
+
     /// Names each setting of the file that the environment overrides, as that is easy to miss.
     pub(super) fn overridden(&self) -> Vec<String> {
         let remark = |flag: &clap::Arg| {

@@ -180,6 +180,7 @@ fn read(arguments: &[OsString]) -> Result<(Command, Configuration, Vec<String>),
         remarks.push(format!("the configuration {} has no settings", file.display()));
     }
     remarks.extend(configuration.overridden());
+    remarks.extend(configuration.hidden_data());
     Ok((parse(&configuration)?, configuration, remarks))
 }
 

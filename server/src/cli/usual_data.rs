@@ -22,6 +22,19 @@ pub(super) fn of_file(settings: &Path) -> PathBuf {
     }
 }
 
+/// Warns if the data directory lies within another one. A release that did not look at the outer one may have begun it.
+pub(super) fn warning(data: &Path) -> Option<String> {
+    let inner = std::path::absolute(data).ok()?;
+    let outer = inner.parent().filter(|_| inner.ends_with(DATA))?;
+    has_data(outer).then(|| {
+        format!(
+            "warning: {} has the data of a node, but {} is used: set `data` to the directory that you mean",
+            outer.display(),
+            inner.display()
+        )
+    })
+}
+
 fn has_data(directory: &Path) -> bool {
     RealDisk
         .list(directory)

@@ -154,6 +154,12 @@ fn a_node_and_the_tools_find_the_same_data_for_settings_that_name_none() {
         let mut server = Server::start(command, &root.join("unit.log"));
         let found = smol::block_on(client(server.announced_address()).get("key")).unwrap();
         assert_eq!(found.value.unwrap().value, value.as_bytes());
+        assert_eq!(
+            server.log().contains("main has the data of a node"),
+            value == "inner",
+            "{}",
+            server.log()
+        );
         for place in [root, unit] {
             let said = shell(place, 0, &format!("tool backup {} - | tool export -", settings.display()));
             assert!(said.contains(&format!("key\t{value}\n")), "{said}");
