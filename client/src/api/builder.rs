@@ -142,6 +142,8 @@ impl Builder {
     }
 
     pub(super) fn tls_of(mut self, directory: PathBuf, owner: Owner) -> Self {
+        // Each connection reads the files again, and the application may change its working directory meanwhile.
+        let directory = std::path::absolute(&directory).unwrap_or(directory);
         self.settings.tls = Some(Arc::new(TlsFiles::new(TlsSource::Directory(directory, owner))));
         self
     }

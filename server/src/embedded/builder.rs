@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
-use std::path::Path;
+use std::path::{self, Path};
 use std::sync::Arc;
 
 use futures_lite::future;
@@ -25,6 +25,7 @@ pub struct Builder {
 
 impl Node {
     /// Sets up the node with this `id`, from 1 to 63. It keeps its data in `directory`, which it creates if necessary.
+    /// A relative path refers to the working directory at the time of this call.
     pub fn builder(id: u8, directory: impl AsRef<Path>) -> Builder {
         let builder = Builder { members: Vec::new(), flags: BTreeMap::new(), disk: Arc::new(RealDisk) };
         builder.setting("id", id).flag("data", directory.as_ref().as_os_str()).setting("busy-poll-us", 0)
@@ -127,7 +128,9 @@ impl Builder {
     }
 
     fn flag(mut self, name: &str, value: &OsStr) -> Self {
-        self.flags.insert(name.to_owned(), value.to_owned());
+        // The application may change its working directory at any time. An empty path is refused later.
+        let absolute = if matches!(name, "data" | "tls") { path::absolute(value).ok() } else { None };
+        self.flags.insert(name.to_owned(), absolute.map_or_else(|| value.into(), Into::into));
         self
     }
 
@@ -142,8 +145,8 @@ impl Builder {
         }
         let members = self.members.iter().map(|member| ("replica", OsStr::new(member)));
         let flags = self.flags.iter().map(|(name, value)| (name.as_str(), value.as_os_str()));
-        let mut plan =
-            Settings::from_pairs(flags.chain(members))?.plan_with(MemoryBound::of_embedded_node)?;
+        let mut plan = Settings::from_pairs(flags.chain(members))?
+            .plan_with(MemoryBound::of_embedded_node, descriptors::soft_limit())?;
         if !self.flags.contains_key("connections") {
             plan.server.connections_max = descriptors::connections_in_half_of_limit(&plan.server);
         }

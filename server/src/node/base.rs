@@ -161,6 +161,9 @@ impl Base {
         let Some(obstacle) = self.storage.disk.obstacle().filter(|_| replica.is_leader()) else {
             return Ok(());
         };
+        if let Some(why) = self.storage.disk.lack_of_process() {
+            return Err(Refusal::NotReady(why.into()));
+        }
         Err(match replica.can_be_done_without(now) {
             true => Refusal::NotReady(format!("{obstacle}; another node is about to lead, so try again")),
             false => obstacle.into(),

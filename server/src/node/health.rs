@@ -82,7 +82,8 @@ pub(super) fn of_running(base: &Base, replica: &Replica, further: impl Iterator<
 pub(super) fn obstacle(Base { storage, .. }: &Base, leads: bool) -> Option<Problem> {
     let is_full = storage.memory.is_reached(&storage.store);
     let found = storage.obstacle(leads).or(is_full.then_some(Obstacle::MemoryFull))?;
-    Some(Problem::new(ProblemKind::Obstacle, None, found.to_string()))
+    let text = storage.disk.lack_of_process().map_or_else(|| found.to_string(), Into::into);
+    Some(Problem::new(ProblemKind::Obstacle, None, text))
 }
 
 /// Adds the problems of disk, memory and the links to the members, which are `nodes`.

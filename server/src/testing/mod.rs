@@ -54,7 +54,7 @@
 //!
 //! # Invariants
 //!
-//! - A node keeps its addresses as long as the cluster exists, and no other process can take them.
+//! - A node keeps its addresses as long as the cluster exists, and the system gives them to no other process.
 //! - Every wait has a deadline, [`TestClusterBuilder::patience`]. After the deadline the call fails, and its
 //!   error says what has not happened, and why.
 //! - If a node has ended by itself, every call that involves it fails with the node's error.
@@ -84,7 +84,8 @@ use self::node::{TestNode, free_port, load_tls};
 use crate::node::NodeSettings;
 use crate::serve::net::port::Port;
 use crate::serve::server::{ServerError, ServerSettings, TlsError, probe};
-use crate::storage::directory::DirectorySettings;
+use crate::serve::startup::descriptors;
+use crate::storage::directory::{BootId, DirectorySettings};
 
 /// The default time limit for each call on a test cluster.
 const DEFAULT_PATIENCE: Duration = Duration::from_secs(10);
@@ -95,6 +96,9 @@ const POLL_PAUSE: Duration = Duration::from_millis(2);
 /// Size of a node's log segments. A node fills them with zeros before their use, so it starts fast if they
 /// are small.
 const SEGMENT_BYTES: u64 = 1 << 20;
+
+/// A cluster of three takes about 60 files, and tests run in parallel. Every version of macOS allows this limit.
+const OPEN_FILES: u64 = 10_240;
 
 /// Why a call on a test cluster has failed.
 #[derive(Debug, Error)]
@@ -220,7 +224,8 @@ impl TestClusterBuilder {
     /// `quorate-server certificates issue` makes them for a cluster of this [name](Self::name). The nodes
     /// notice new files at once.
     pub fn tls(mut self, directory: impl Into<PathBuf>) -> Self {
-        self.tls = Some(directory.into());
+        let directory = directory.into();
+        self.tls = Some(std::path::absolute(&directory).unwrap_or(directory));
         self
     }
 
@@ -237,7 +242,8 @@ impl TestClusterBuilder {
         self
     }
 
-    /// Starts all nodes, and waits until they are [ready](TestCluster::wait_until_ready).
+    /// Starts all nodes, and waits until they are [ready](TestCluster::wait_until_ready). Raises the process's limit
+    /// of open files to 10,240, if it is lower.
     ///
     /// # Errors
     ///
@@ -262,6 +268,7 @@ impl TestClusterBuilder {
     /// Those of [`start`](Self::start).
     pub fn start_with(self, change: impl FnMut(&mut ServerSettings)) -> Result<TestCluster, TestError> {
         let quorums = Quorums::new(self.replicas, self.quorum)?;
+        descriptors::raise_limit_to(OPEN_FILES);
         let directory =
             TempDir::with_prefix_in("quorate-test-", &self.parent).map_err(TestError::Directory)?;
         let nodes = self.nodes(quorums, directory.path(), change)?;
@@ -310,6 +317,8 @@ impl TestClusterBuilder {
         settings.node = NodeSettings { nodes, ..self.node.clone() };
         settings.shard = self.shard;
         settings.trusts_network = true;
+        // The cluster outlasts no restart of the machine, and macOS has no boot id.
+        settings.boot = settings.boot.or(BootId::new(1));
         settings.segment_bytes = SEGMENT_BYTES;
         settings.busy_poll = Duration::ZERO; // Tests share their cores, so no node may poll.
         settings

@@ -13,10 +13,12 @@ use std::{env, process, thread};
 
 use quorate_client::blocking::Wait;
 use quorate_client::{Certificates, Client, ConfigurationChange, Reason};
+use quorate_protocol::Durability;
 use quorate_server::embedded::{Builder, ErrorKind, Node};
-use quorate_server::tools::certificates::{Authority, Validity};
+use quorate_server::testing::TestCluster;
+use quorate_server::tools::certificates::{Authority, Validity, save};
 use quorate_tls::{AUTHORITY, CERTIFICATE, Identity, KEY};
-use rustix::process::Signal;
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use tempfile::TempDir;
 
 use crate::alone::alone;
@@ -447,6 +449,69 @@ fn a_hundred_starts_leave_no_thread_descriptor_or_memory_and_change_nothing_in_t
     // The allocator keeps freed memory for each thread. A leak of the stores would take over 100 MiB.
     assert!(kib_after < kib + (50 << 10), "from {kib} KiB to {kib_after} KiB");
     assert_eq!(process(), before);
+}
+
+#[test]
+fn a_node_and_a_client_keep_their_directories_when_the_application_changes_its_own() {
+    let Some(()) = alone() else { return };
+    let (site, elsewhere) = (Site::new(), tempfile::tempdir().unwrap());
+    env::set_current_dir(site.directory.path()).unwrap();
+    let authority = Authority::new("quorate", Validity::days(10)).unwrap();
+    save(&authority.issue(&Identity::Node(1), Validity::days(10)).unwrap(), Path::new("tls")).unwrap();
+    let builders =
+        [Node::builder(1, "data").tls("tls"), site.single(1).setting("data", "data").setting("tls", "tls")];
+    let client = Client::builder().deadline(PATIENCE).tls("tls");
+    env::set_current_dir(&elsewhere).unwrap();
+    for (builder, count) in builders.into_iter().zip(1..) {
+        let node = ready(builder);
+        let client = client.clone().servers([node.address()]).connect().unwrap();
+        assert_eq!(client.increment("count", 1).wait().unwrap(), count);
+    }
+    assert_eq!(entries("."), 0);
+}
+
+fn limit_open_files(files: u64) {
+    setrlimit(Resource::Nofile, Rlimit { current: Some(files), ..getrlimit(Resource::Nofile) }).unwrap();
+}
+
+#[test]
+fn a_node_with_the_usual_limit_of_files_serves_400_clients_whatever_its_segments_are() {
+    let Some(()) = alone() else { return };
+    limit_open_files(1024);
+    let site = Site::new();
+    let node = ready(site.single(1));
+    let clients = Vec::from_iter((0..400).map(|_| client(&node)));
+    clients.iter().for_each(|client| drop(client.get("key").wait().unwrap()));
+    assert_eq!(getrlimit(Resource::Nofile).current, Some(1024));
+}
+
+#[test]
+fn writes_name_the_cause_while_the_application_has_used_up_its_files() {
+    let Some(()) = alone() else { return };
+    limit_open_files(256);
+    let site = Site::new();
+    let node = ready(site.single(1));
+    let client = client(&node);
+    client.set("key", "value").wait().unwrap();
+    let (hasty, mut files) = (client.with_deadline(Duration::from_millis(300)), Vec::new());
+    wait_for("the cause", || {
+        files.extend(std::iter::from_fn(|| File::open("/dev/null").ok()));
+        let error = hasty.set("key", vec![7; 512 << 10]).wait().err()?.to_string();
+        assert!(!error.contains("disk is full"), "{error}");
+        error.contains("run out of open files").then_some(())
+    });
+    drop(files);
+    client.set("key", "value").wait().unwrap();
+}
+
+#[test]
+fn eight_test_clusters_run_at_once_under_the_limit_of_files_of_a_mac() {
+    let Some(()) = alone() else { return };
+    limit_open_files(256);
+    let start = || TestCluster::builder(3, 2).durability(Durability::Os).patience(PATIENCE).start().unwrap();
+    for cluster in [(); 8].map(|()| start()) {
+        cluster.leader().unwrap();
+    }
 }
 
 #[test]

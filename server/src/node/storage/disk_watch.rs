@@ -144,6 +144,12 @@ impl DiskWatch {
         matches!(self.shortage, Some(Shortage::Quota | Shortage::DiskSpace))
     }
 
+    /// The problem that keeps this node from taking writes, if it is not the disk's. The protocol has no obstacle for it.
+    pub(crate) fn lack_of_process(&self) -> Option<&'static str> {
+        let why = "the node's process has run out of open files or memory: raise its limits ('ulimit -n')";
+        (self.shortage == Some(Shortage::Other) && !self.is_stalled).then_some(why)
+    }
+
     /// Whether the disk has been full for so long that the log cannot make enough room by itself.
     pub(super) fn stays_full(&self) -> bool {
         self.full >= FULL_DISK_GRACE_PERIOD

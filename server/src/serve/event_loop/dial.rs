@@ -244,7 +244,9 @@ impl PeerDialer {
         if name.addresses.is_empty() {
             return Err(lookup_error.unwrap_or(DialError::NameTimeout));
         }
-        self.own_addresses.warn_if_out_of_reach(self.node, &name.addresses);
+        if let Some(warning) = self.own_addresses.warn_if_out_of_reach(self.node, &name.addresses) {
+            event_loop.out_of_reach.replace(Some(warning));
+        }
         let mut addresses = name.addresses.clone();
         addresses.sort_by_key(|address| Some(*address) != self.answered);
         let open =
@@ -392,12 +394,17 @@ impl OwnAddresses {
     }
 
     /// Logs a warning if other machines cannot reach this replica. `others` are the addresses of replica
-    /// `node`. The check is made only once, as soon as another replica is known to be on another machine.
-    fn warn_if_out_of_reach(&self, node: NodeId, others: &[SocketAddr]) {
-        if !has_loopback(others) && !self.is_checked.replace(true) {
-            let warnings = [self.out_of_reach_of_peers(node, others), self.out_of_reach_of_clients()];
-            warnings.iter().flatten().for_each(|warning| tracing::warn!("{warning}"));
+    /// `node`. The check is made only once, as soon as another replica is known to be on another machine. Returns the
+    /// warning if it is about the other replicas.
+    fn warn_if_out_of_reach(&self, node: NodeId, others: &[SocketAddr]) -> Option<String> {
+        if has_loopback(others) || self.is_checked.replace(true) {
+            return None;
         }
+        let of_peers = self.out_of_reach_of_peers(node, others);
+        for warning in of_peers.iter().chain(&self.out_of_reach_of_clients()) {
+            tracing::warn!("{warning}");
+        }
+        of_peers
     }
 
     /// Returns a warning if this replica listens only at loopback addresses, which other machines cannot

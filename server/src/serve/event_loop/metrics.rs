@@ -32,6 +32,8 @@ pub(crate) struct NodeMetrics {
     pub(crate) is_stopping: bool,
     /// Whether the node should vote, but has a new data directory.
     pub(crate) awaits_admission: bool,
+    /// Why the other nodes cannot connect to this one, if its own address shows that.
+    pub(crate) out_of_reach: Option<String>,
 }
 
 /// The connections of clients at one moment.
@@ -66,6 +68,7 @@ impl NodeMetrics {
             behind,
             is_stopping: false,
             awaits_admission: false,
+            out_of_reach: None,
         }
     }
 
@@ -101,6 +104,7 @@ impl EventLoop {
             behind: node.behind(now),
             is_stopping: node.is_stopping(),
             awaits_admission: node.awaits_admission(),
+            out_of_reach: self.out_of_reach.borrow().clone(),
         }
     }
 }

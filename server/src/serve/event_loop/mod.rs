@@ -112,6 +112,8 @@ pub(crate) struct EventLoop {
     replica_connected: event_listener::Event,
     /// Notified whenever this node has refused another replica.
     replica_refused: event_listener::Event,
+    /// Why the other replicas cannot connect to this one, if its own address shows that.
+    out_of_reach: RefCell<Option<String>>,
     certificate_warnings: RefCell<CertificateWarnings>,
     clock: Clock,
     pulse: Arc<Pulse>,
@@ -140,6 +142,7 @@ impl EventLoop {
             members,
             replica_refused: event_listener::Event::new(),
             replica_connected: event_listener::Event::new(),
+            out_of_reach: RefCell::default(),
             certificate_warnings: RefCell::default(),
             clock: Clock::start(),
             pulse,

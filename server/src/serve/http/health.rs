@@ -122,8 +122,14 @@ fn lag(metrics: &NodeMetrics, status: &Status<'_>) -> Option<String> {
     let is_refused = metrics.health.problem(ProblemKind::Refused).is_some();
     match metrics.behind {
         _ if !status.formed && is_refused => Some("this node has joined no cluster".into()),
-        _ if !status.formed => Some("the cluster has not formed yet: start all nodes".into()),
-        _ if status.leader.is_none() => Some("this node knows no leader".into()),
+        _ if !status.formed => Some(format!(
+            "the cluster has not formed yet: {}",
+            metrics.out_of_reach.as_deref().unwrap_or("start all nodes")
+        )),
+        _ if status.leader.is_none() => Some(match &metrics.out_of_reach {
+            Some(why) => format!("this node knows no leader: {why}"),
+            None => "this node knows no leader".into(),
+        }),
         None => Some("this node has not caught up with its leader since it started".into()),
         Some(behind) if behind > BEHIND_MAX => {
             Some(format!("this node is {:.1} s behind its leader", behind.as_secs_f32()))

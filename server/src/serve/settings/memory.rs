@@ -25,9 +25,13 @@ impl MemoryBound {
     /// Without a given limit, the `store` gets three quarters.
     pub(crate) fn of_machine(store: Option<u64>) -> Self {
         match machine::memory_bytes() {
-            Some(available) => Self { available, store: store.unwrap_or(available / 4 * 3) },
+            Some(available) => Self::within(available, store),
             None => Self { available: u64::MAX, store: store.unwrap_or(u64::MAX) },
         }
+    }
+
+    pub(crate) fn within(available: u64, store: Option<u64>) -> Self {
+        Self { available, store: store.unwrap_or(available / 4 * 3) }
     }
 
     /// Without a given limit, a node inside an application keeps to a third of the memory, so its `store` gets a quarter.

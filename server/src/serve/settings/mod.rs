@@ -29,6 +29,7 @@ use rustix::system::uname;
 use crate::node::NodeSettings;
 use crate::serve::net::UNFINISHED_BYTES_MAX;
 use crate::serve::server::{self, ServerSettings};
+use crate::serve::startup::descriptors;
 use crate::storage::directory::DirectorySettings;
 use monitoring::MonitoringSettings;
 use tls::TlsFlags;
@@ -332,11 +333,16 @@ impl Settings {
     /// Converts the settings to a plan for the server. Fails if a setting is invalid, or if two contradict
     /// each other.
     pub(crate) fn plan(self) -> Result<Plan, WrongSetting> {
-        self.plan_with(MemoryBound::of_machine)
+        self.plan_with(MemoryBound::of_machine, descriptors::hard_limit())
     }
 
     /// Like [`plan`](Self::plan). `memory` gets the store's limit if that is set, and says what the node may use.
-    pub(crate) fn plan_with(mut self, memory: fn(Option<u64>) -> MemoryBound) -> Result<Plan, WrongSetting> {
+    /// The process may have `files_max` open files.
+    pub(crate) fn plan_with(
+        mut self,
+        memory: fn(Option<u64>) -> MemoryBound,
+        files_max: u64,
+    ) -> Result<Plan, WrongSetting> {
         self.check_texts()?;
         self.replica.take_id_from(&uname().nodename().to_string_lossy())?;
         self.check_join()?;
@@ -362,6 +368,10 @@ impl Settings {
         let memory = memory(store.map(Number::as_mib));
         self.disk.apply(memory, &mut server)?;
         self.machine.apply(memory, &mut server)?;
+        if self.disk.segment_mib.is_none() {
+            server.segment_bytes =
+                server.segment_bytes.max(descriptors::segment_bytes_min(&server, files_max));
+        }
         let http = self.monitoring.apply(&mut server)?;
         server.listen_peers = self.replica.listen_peers;
         if let (Some(address), None, None) = (&server.listen_peers, &peer_address, &server.join) {

@@ -30,6 +30,7 @@ pub(super) fn log_settings(server: &ServerSettings, clients: SocketAddr) {
             leader_lost(quorums, *leadership),
         ),
     }
+    tracing::info!("it accepts up to {} connections of clients", server.connections_max);
     if let Some(warning) = unexpanded_path_warning(&server.data) {
         tracing::warn!("{warning}");
     }
@@ -64,7 +65,9 @@ fn stored_quorums(server: &ServerSettings) -> Option<Quorums> {
 /// Returns a warning if a path begins with `~` or a `$VARIABLE`. A shell expands these, but configuration
 /// files and systemd units do not.
 fn unexpanded_path_warning(data: &Path) -> Option<String> {
-    let first = data.iter().next()?.to_str()?;
+    // An embedded node has made its path absolute.
+    let relative = data.strip_prefix(std::env::current_dir().ok()?).unwrap_or(data);
+    let first = relative.iter().next()?.to_str()?;
     (first == "~" || first.starts_with('$')).then(|| {
         format!(
             "no shell has replaced {first:?}, so the data is in a directory of this name, below the working \
@@ -113,6 +116,11 @@ mod tests {
             [("~/q", true), ("$HOME/q", true), ("~", true), ("/srv/~/q", false), ("~q", false)]
         {
             assert_eq!(unexpanded_path_warning(Path::new(path)).is_some(), warns, "{path}");
+            assert_eq!(
+                unexpanded_path_warning(&std::path::absolute(path).unwrap()).is_some(),
+                warns,
+                "{path}"
+            );
         }
     }
 }

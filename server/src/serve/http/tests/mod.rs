@@ -345,3 +345,16 @@ fn each_metric_and_each_alert_is_explained() {
     }
     assert!(alerts.len() > 5);
 }
+
+#[test]
+fn a_node_that_listens_only_on_loopback_names_that_until_it_has_a_leader() {
+    let reasons = |status: Status<'_>| {
+        let mut metrics = NodeMetrics::of(&status, Some(Duration::ZERO));
+        metrics.out_of_reach = Some("see /etc/hosts".into());
+        ready(&metrics)
+    };
+    let forming = Status { formed: false, leader: None, ..follower() };
+    assert_eq!(reasons(forming), ["the cluster has not formed yet: see /etc/hosts"]);
+    assert_eq!(reasons(Status { leader: None, ..follower() }), ["this node knows no leader: see /etc/hosts"]);
+    assert_eq!(reasons(follower()), [""; 0]);
+}
