@@ -95,7 +95,8 @@ const RUN: [Column<Run>; 38] = [
     ("reads_share", |run| run.case.load.reads.to_string()),
     ("value_bytes", |run| run.case.load.value_bytes.to_string()),
     ("keys", |run| run.case.load.keys.to_string()),
-    ("links", |run| joined(&run.case.links)),
+    // Excel reads a file without a byte-order mark in the system's code page, so the text keeps to ASCII.
+    ("links", |run| joined(&run.case.links).replace('±', "+-")),
     ("faults", |run| joined(&run.case.faults)),
     ("began_unix_ms", |run| run.began_unix_ms.to_string()),
     ("duration_s", |run| run.duration_s.to_string()),
@@ -344,8 +345,8 @@ mod tests {
         report.runs = vec![run(2)];
         report.runs[0].case.links = vec![NodeLink::new(2, "5ms±1ms,10MB/s".parse().unwrap())];
         let text = runs(&report);
-        assert!(text.contains("\"link 2 = 5ms±1ms,10MB/s\""), "{text}");
-        assert_eq!(field(&read(&text), 1, "links"), "link 2 = 5ms±1ms,10MB/s");
+        assert!(text.contains("\"link 2 = 5ms+-1ms,10MB/s\""), "{text}");
+        assert_eq!(field(&read(&text), 1, "links"), "link 2 = 5ms+-1ms,10MB/s");
     }
 
     #[test]
