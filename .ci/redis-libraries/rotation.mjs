@@ -22,24 +22,31 @@ async function connect(library) {
   return client;
 }
 
-async function count(client, key, start, end) {
+async function count(client, key, use, revoked) {
   let [succeeded, failed, isOver] = [0, 0, false];
-  end.then(() => (isOver = true));
-  await start;
-  for (let left = 20; left > 0 && failed < 1000; left -= Number(isOver)) {
-    await client.incr(key).then(() => succeeded++, () => failed++);
-  }
+  revoked.then(() => (isOver = true));
+  if (use === "idle") await revoked;
+  const caller = async () => {
+    for (let left = 20; left > 0 && failed < 1000; left -= Number(isOver)) {
+      await client.incr(key).then(() => succeeded++, () => failed++);
+      // An application that computes sends further commands before its library has read the last replies.
+      if (use === "crowded") Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 8);
+    }
+  };
+  await Promise.all(Array.from({ length: use === "crowded" ? 20 : 1 }, caller));
   assert.ok(failed <= 1, `${key}: ${failed} commands failed`);
   assert.equal(Number(await client.get(key)), succeeded, key);
   await client.quit();
 }
 
 const cases = ["ioredis", "node-redis"].flatMap((library) => ["busy", "idle"].map((use) => ({ library, use })));
+// node-redis would fail all commands that are under way.
+cases.push({ library: "ioredis", use: "crowded" });
 const clients = await Promise.all(cases.map(({ library }) => connect(library)));
 token = newToken;
 clients.filter((client) => client instanceof IoRedis).forEach((client) => (client.options.password = token));
 const revoked = promisify(execFile)(program, revoke);
 await Promise.all(
-  cases.map(({ library, use }, at) => count(clients[at], `${library}-${use}`, use === "idle" && revoked, revoked)),
+  cases.map(({ library, use }, at) => count(clients[at], `${library}-${use}`, use, revoked)),
 );
 console.log("ok");

@@ -48,7 +48,7 @@ struct Connection<'a, S> {
     stream: RespStream<'a, S>,
     session: Session<'a>,
     pipeline: Pipeline,
-    /// The latest replies, if they refuse a revoked token. They are sent only if another kind of reply follows them.
+    /// The replies since the refusal of a revoked token, as long as none of their commands has had an effect.
     withheld: Vec<Reply>,
 }
 
@@ -59,8 +59,11 @@ pub(super) async fn serve(proxy: &Proxy, socket: impl AsyncRead + AsyncWrite + U
     let (stream, session) = (RespStream::new(proxy, socket), Session::new(proxy, peer));
     let mut connection = Connection { stream, session, pipeline: Pipeline::new(), withheld: Vec::new() };
     // A socket error is ignored, as it cannot be reported to the client.
-    if connection.serve_commands().await.is_ok() {
-        _ = connection.stream.close().await;
+    if connection.serve_commands().await.is_ok()
+        && connection.stream.close().await.is_ok()
+        && connection.is_logged_out()
+    {
+        connection.stream.linger().await;
     }
     proxy.counts.connections.update(|count| count - 1);
     proxy.closed.notify(1);
@@ -70,7 +73,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     async fn serve_commands(&mut self) -> io::Result<()> {
         let mut is_ending = false;
         loop {
-            if self.session.is_logged_out() || !self.withheld.is_empty() {
+            if self.is_logged_out() {
                 return Ok(());
             }
             // The pipeline is empty here, so all its commands have one user.
@@ -163,6 +166,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         }
     }
 
+    fn is_logged_out(&self) -> bool {
+        self.session.is_logged_out() || !self.withheld.is_empty()
+    }
+
     async fn check_token(&self) {
         if let Some(user) = self.session.login() {
             Box::pin(self.session.proxy.users.check_after_refusal(user)).await;
@@ -171,7 +178,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
 
     fn reply(&mut self, name: &'static str, reply: Reply) {
         self.session.proxy.counts.refusals.note(name, &reply);
-        if is_no_auth(&reply) && self.session.is_logged_out() {
+        let only_queues = || name == "multi" || matches!(&reply, Reply::Status(status) if status == "QUEUED");
+        if is_no_auth(&reply) && self.session.is_logged_out() || !self.withheld.is_empty() && only_queues() {
             return self.withheld.push(reply);
         }
         // A command that may have had an effect needs its reply, or a library would send it again.

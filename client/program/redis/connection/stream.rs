@@ -21,6 +21,9 @@ const STALL_TIME_MAX: Duration = Duration::from_secs(60);
 /// How long it may take to end a connection, after the last reply.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 
+/// How long a client may take to read the last replies and close its end, after a logout.
+const LINGER_TIME_MAX: Duration = Duration::from_secs(10);
+
 /// An empty buffer keeps this much memory.
 const KEPT_BYTES: usize = 8 << 10;
 
@@ -140,6 +143,16 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RespStream<'a, S> {
     pub(super) async fn close(&mut self) -> io::Result<()> {
         self.send_down_to(0).await?;
         within(Timer::after(CLOSE_TIME_MAX), self.socket.close()).await.unwrap_or(Ok(()))
+    }
+
+    /// Discards the input until the client closes its end, too. A closed socket would answer further commands with a
+    /// reset. Node then drops the replies that it has not read, and ioredis sends their commands again.
+    pub(super) async fn linger(&mut self) {
+        self.deadline = Some(Instant::now() + LINGER_TIME_MAX);
+        while let Ok(true) = self.receive().await {
+            self.input = Buffer::default();
+            future::yield_now().await;
+        }
     }
 
     /// Sends replies until `done` is ready, or the client has stalled.

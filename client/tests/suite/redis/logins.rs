@@ -166,8 +166,10 @@ fn a_revoked_token_ends_its_connections_without_a_reply_and_no_others() {
         raw
     });
     site.administer("users new-token app --drop-old");
-    busy.send("INCR a\r\nGET a\r\nINCR a\r\n");
+    busy.send("INCR a\r\nGET a\r\nMULTI\r\nINCR a\r\nEXEC\r\n");
     busy.assert_ends();
+    // This is more than the sockets hold. A reset would make Node drop the replies that it has not read.
+    busy.send("INCR a\r\n".repeat(2 << 20));
     idle.assert_ends();
     assert_eq!(kinds(&proxy.connect().ask(&format!("AUTH {old}"))), ["-WRONGPASS"]);
     assert_eq!(renewed.ask("INCR a"), ":2");

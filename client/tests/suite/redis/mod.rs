@@ -115,16 +115,13 @@ impl Raw {
         self.reply()
     }
 
-    /// Reads one reply, without the lengths of its strings. It is empty if the connection was closed.
     /// Waits until the proxy ends the connection, which must have no further reply.
     #[track_caller]
     pub(crate) fn assert_ends(&mut self) {
-        match self.0.read(&mut [0]) {
-            Ok(bytes) => assert_eq!(bytes, 0, "{}", self.reply()),
-            Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset),
-        }
+        assert_eq!(self.0.read(&mut [0]).unwrap(), 0, "{}", self.reply());
     }
 
+    /// Reads one reply, without the lengths of its strings. It is empty if the connection was closed.
     pub(crate) fn reply(&mut self) -> String {
         let mut line = String::new();
         self.0.read_line(&mut line).unwrap();
