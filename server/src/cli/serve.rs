@@ -9,7 +9,8 @@ use super::{EXIT_DISK, EXIT_FAILURE, EXIT_WRONG_SETTING, allocator, notify, star
 use crate::node::{NodeError, RecoveryError};
 use crate::serve::server::{self, ServerError};
 use crate::serve::settings::Plan;
-use crate::serve::startup::{self, descriptors};
+use crate::serve::settings::descriptors;
+use crate::serve::startup;
 use crate::storage::directory::{DirectoryError, Identity};
 use crate::storage::disk::Disk;
 

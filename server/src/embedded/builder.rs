@@ -9,8 +9,8 @@ use std::sync::Arc;
 use futures_lite::future;
 
 use super::{Error, ErrorKind, Node};
-use crate::serve::settings::{MemoryBound, Plan, Settings, WrongSetting, wrong};
-use crate::serve::startup::{self, Background, descriptors};
+use crate::serve::settings::{MemoryBound, Plan, Settings, WrongSetting, descriptors, wrong};
+use crate::serve::startup::{self, Background};
 use crate::storage::disk::{Disk, RealDisk};
 
 /// Sets up a [`Node`]. Each method is named after a flag of `quorate-server`, except [`members`](Self::members) and

@@ -84,7 +84,7 @@ use self::node::{TestNode, free_port, load_tls};
 use crate::node::NodeSettings;
 use crate::serve::net::port::Port;
 use crate::serve::server::{ServerError, ServerSettings, TlsError, probe};
-use crate::serve::startup::descriptors;
+use crate::serve::settings::descriptors;
 use crate::storage::directory::{BootId, DirectorySettings};
 
 /// The default time limit for each call on a test cluster.

@@ -30,10 +30,8 @@ impl Port {
     pub(crate) fn reserve(port: u16) -> io::Result<Self> {
         let wanted = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let listener = Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP))?;
-        // With this option, macOS would count a reserved port as free.
-        listener.set_reuse_address(port != 0)?;
-        listener.bind(&wanted.into())?;
         listener.set_reuse_address(true)?;
+        listener.bind(&wanted.into())?;
         listener.listen(BACKLOG)?;
         let address = listener.local_addr()?.as_socket().unwrap_or(wanted);
         let outgoing = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?;

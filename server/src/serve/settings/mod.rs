@@ -3,6 +3,7 @@
 //! Names, formats and defaults are defined only here. The configuration file and an embedded node use the
 //! same ones.
 
+pub(crate) mod descriptors;
 mod host_name;
 mod join;
 mod memory;
@@ -29,7 +30,6 @@ use rustix::system::uname;
 use crate::node::NodeSettings;
 use crate::serve::net::UNFINISHED_BYTES_MAX;
 use crate::serve::server::{self, ServerSettings};
-use crate::serve::startup::descriptors;
 use crate::storage::directory::DirectorySettings;
 use monitoring::MonitoringSettings;
 use tls::TlsFlags;

@@ -1,12 +1,10 @@
 //! The steps from a node's settings to its start, which the program, an embedded node and a test cluster share.
 //!
 //! - `ports`: checks that each listener has a port of its own.
-//! - `descriptors`: fits the connections into the limit of open files.
 //! - `summary`: logs what the settings mean.
 //! - `background`: runs a node in a thread of its own.
 
 mod background;
-pub(crate) mod descriptors;
 mod ports;
 mod summary;
 
