@@ -24,6 +24,7 @@ jobs:
           - many_power_cuts
           - disks
           - features
+          - platforms
           - peers
           - first_screen
           - published
@@ -45,7 +46,7 @@ jobs:
         with:
           path: target/released
           key: ${{ runner.os }}-${{ matrix.step }}-${{ hashFiles('.ci/upgrade') }}
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         if: matrix.step == 'deployments'
       - name: Swap space, as the largest model needs more memory than the runner of a private repository has
         if: matrix.step == 'models'
