@@ -18,10 +18,12 @@ jobs:
           - cluster_simulation
           - load_simulation
           - simulations
+          - known_bugs
           - overload_searches
           - endurance
           - exhaustive
           - many_power_cuts
+          - cluster_power_cuts
           - disks
           - features
           - platforms

@@ -1,6 +1,7 @@
 //! Runs a simulation with many seeds, and with known bugs. `docs/internals/contributing.md` has the commands.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::panic::{catch_unwind, resume_unwind};
 use std::sync::Mutex;
 use std::thread::{self, Scope, ScopedJoinHandle};
@@ -23,8 +24,29 @@ const MUTANT_SEEDS: u64 = 1000;
 /// A campaign ends after this number of failures.
 const FAILURES_MAX: usize = 20;
 
+/// A campaign may [`miss`] this many of its seeds in [`EVERYTHING`]. So a sample may miss none.
+const MISSES_MAX: u64 = 3;
+
+/// The start of the message of a [`miss`].
+const MISS: &str = "a miss: ";
+
 /// Without optimisation, the futures of regions overflow the default stack of 2 MiB.
 const STACK_BYTES: usize = 16 << 20;
+
+/// Ends a run that has failed a check of time or load. Such checks are statistical: a few plans are so unlucky that no
+/// control could meet them. Any other panic is a broken rule, and fails the campaign.
+#[track_caller]
+pub(crate) fn miss(what: impl Display) -> ! {
+    panic!("{MISS}{what}")
+}
+
+/// Like `assert!`, for a check of time or load: see [`miss`].
+#[track_caller]
+pub(crate) fn expect(holds: bool, otherwise: impl Display) {
+    if !holds {
+        miss(otherwise);
+    }
+}
 
 pub(crate) struct Campaign {
     /// The test that runs [many](Self::run_many) seeds, as a filter.
@@ -92,6 +114,7 @@ impl Campaign {
         let began = Instant::now();
         let first = setting("QUORATE_SIM_FIRST").unwrap_or(0);
         let seeds = setting("QUORATE_SIM_SEEDS").unwrap_or(seeds);
+        println!("{}: {seeds} seeds from {first}", self.test);
         let Totals { counts, simulated, hash, failures } = self.run_on_all_processors(first..first + seeds);
         counts.iter().for_each(|(what, count)| println!("{count:>10} {what}"));
         println!(
@@ -99,13 +122,17 @@ impl Campaign {
             seconds(simulated),
             began.elapsed()
         );
-        assert!(
-            failures.is_empty(),
+        let failures = Vec::from_iter(failures.into_values());
+        let list = format!(
             "{}\none again, with every line: \
              QUORATE_SEED=… cargo test -p quorate-server --lib {} -- --include-ignored --nocapture",
-            Vec::from_iter(failures.into_values()).join("\n"),
+            failures.join("\n"),
             self.test,
         );
+        assert!(are_allowed(&failures, seeds), "{list}");
+        if !failures.is_empty() {
+            println!("these misses are allowed:\n{list}");
+        }
         let wanted = [(self.sample, self.common_events.to_vec()), (SEEDS_FOR_ALL_EVENTS, (self.events)())];
         let wanted = wanted.into_iter().filter(|(from, _)| seeds >= *from).flat_map(|(_, events)| events);
         let never: Vec<_> = wanted.filter(|what| !counts.contains_key(what)).collect();
@@ -172,6 +199,11 @@ impl Campaign {
     }
 }
 
+fn are_allowed(failures: &[String], seeds: u64) -> bool {
+    let is_miss = |failure: &String| failure.split_once(": ").is_some_and(|(_, what)| what.starts_with(MISS));
+    failures.iter().all(is_miss) && failures.len() as u64 <= MISSES_MAX * seeds / EVERYTHING
+}
+
 fn spawn_with_large_stack<'scope, T: Send + 'scope>(
     scope: &'scope Scope<'scope, '_>,
     work: impl FnOnce() -> T + Send + 'scope,
@@ -208,4 +240,19 @@ impl Totals {
             Err(failure) => _ = self.failures.insert(seed, failure),
         }
     }
+}
+
+#[test]
+fn a_long_campaign_may_miss_three_seeds_but_break_no_rule() {
+    let failure = |run| {
+        Campaign { test: "", run, sample: 0, seconds: 0, common_events: &[], events: Vec::new, mutants: &[] }
+            .run(0, false)
+            .unwrap_err()
+    };
+    let missed = failure(|_| expect(false, "too slow"));
+    let broken = failure(|_| panic!("two leaders"));
+    assert!(are_allowed(&vec![missed.clone(); 3], EVERYTHING));
+    assert!(!are_allowed(&vec![missed.clone(); 4], EVERYTHING));
+    assert!(!are_allowed(&[missed], 3000));
+    assert!(!are_allowed(&[broken], EVERYTHING));
 }

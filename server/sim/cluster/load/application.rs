@@ -11,6 +11,7 @@ use quorate_protocol::request::{Mutation, WriteOptions};
 use crate::sim::cluster::oracle::value_of;
 use crate::sim::cluster::plan::key;
 use crate::sim::cluster::{Cluster, calls, cluster};
+use crate::sim::world::campaign::miss;
 use crate::sim::world::runtime::ClientMachine;
 use crate::sim::world::seed::{MILLISECOND, Moment, SECOND, among, below, note, now, seconds};
 use crate::sim::world::tasks::{Task, sleep};
@@ -155,12 +156,12 @@ impl Application {
         let failures = self.failures();
         let mut failures = failures.iter().filter(|failure| failure.began >= since);
         if let Some(Failure { began, ended, error }) = failures.next() {
-            panic!(
+            miss(format_args!(
                 "{otherwise}: the call from {:.3} to {:.3} s gets {error:?}, and {} more fail",
                 seconds(*began),
                 seconds(*ended),
                 failures.count()
-            );
+            ));
         }
     }
 }

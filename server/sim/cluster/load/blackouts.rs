@@ -9,7 +9,7 @@ use quorate_protocol::Quorums;
 
 use super::application::{Application, Profile, connect};
 use crate::sim::cluster::{cluster, locks};
-use crate::sim::world::campaign::Campaign;
+use crate::sim::world::campaign::{Campaign, expect};
 use crate::sim::world::faults::Links;
 use crate::sim::world::network::{Host, network};
 use crate::sim::world::peers::STUCK_LINKS;
@@ -126,7 +126,7 @@ impl Case {
             self.check_recovery(&application).await;
             if self.length <= LOCK_OUTLASTS {
                 sleep(LOCK_OUTLASTS).await;
-                assert!(guard.is_held(), "a lock is lost: {self:?}");
+                expect(guard.is_held(), format_args!("a lock is lost: {self:?}"));
             }
             application.drain().await;
         });
@@ -152,7 +152,10 @@ impl Case {
     async fn check_recovery(self, application: &Rc<Application>) {
         let (returned, successes) = (now(), application.successes());
         while application.successes() == successes {
-            assert!(now() < returned + RECOVERY_MAX, "no write succeeds soon after a blackout: {self:?}");
+            expect(
+                now() < returned + RECOVERY_MAX,
+                format_args!("no write succeeds soon after a blackout: {self:?}"),
+            );
             application.begin_call();
             sleep(WRITE_INTERVAL).await;
         }

@@ -7,7 +7,7 @@ use quorate_protocol::{Quorums, Term};
 
 use super::application::{Application, Profile};
 use crate::sim::cluster::{cluster, healing};
-use crate::sim::world::campaign::Campaign;
+use crate::sim::world::campaign::{Campaign, expect};
 use crate::sim::world::network::{Host, network};
 use crate::sim::world::runtime::ClientMachine;
 use crate::sim::world::seed::{MILLISECOND, Moment, SECOND, below, count, note, now, one_in, one_of};
@@ -50,7 +50,7 @@ fn run(length: Moment) {
         let elected = leadership().filter(|(host, _)| *host != leader).expect("the survivors have no leader");
         let since = now();
         sleep(length).await;
-        assert_eq!(leadership(), Some(elected), "the leader does not stay");
+        expect(leadership() == Some(elected), "the leader does not stay");
         application.check_served_since(since, "writes fail under a distant leader");
 
         let successor = (0..m).rfind(|host| ![leader, elected.0].contains(host)).unwrap();

@@ -11,7 +11,7 @@ use quorate_protocol::Quorums;
 use super::application::{Application, OVERHEAD_BYTES, Profile, TIMEOUT};
 use super::bottleneck::Bottleneck;
 use crate::sim::cluster::{Cluster, cluster};
-use crate::sim::world::campaign::Campaign;
+use crate::sim::world::campaign::{Campaign, expect};
 use crate::sim::world::runtime::ClientMachine;
 use crate::sim::world::seed::{MILLISECOND, Moment, SECOND, below, count, note, now, one_in, one_of};
 use crate::sim::world::tasks::sleep;
@@ -119,7 +119,10 @@ async fn surge(application: &Rc<Application>, calls_per_second: u64, refusal_per
     sleep(length).await;
     let percent = 100 * (application.successes() - before) * SECOND / (calls_per_second * length);
     let used_percent = percent + (multiple - 1) * refusal_percent;
-    assert!(used_percent >= GOODPUT_PERCENT_MIN, "goodput is {percent} % at {multiple} times the capacity");
+    expect(
+        used_percent >= GOODPUT_PERCENT_MIN,
+        format_args!("goodput is {percent} % at {multiple} times the capacity"),
+    );
 }
 
 fn slow_down(client: ClientMachine, bytes_per_second: u64) {

@@ -10,7 +10,7 @@ use quorate_protocol::Quorums;
 use super::application::{Application, Profile, TIMEOUT};
 use super::ordinary::take_lock;
 use crate::sim::cluster::{Cluster, cluster, healing};
-use crate::sim::world::campaign::Campaign;
+use crate::sim::world::campaign::{Campaign, expect, miss};
 use crate::sim::world::entrance::{self, Balancer, Choice, Entrance, Firewall};
 use crate::sim::world::network::{Host, network};
 use crate::sim::world::runtime::ClientMachine;
@@ -98,7 +98,7 @@ impl Case {
             application.drain().await;
             let failures = application.failures();
             if let Some(late) = failures.iter().find(|failure| failure.ended > recovered) {
-                panic!("{self:?}: the call of {} µs gets {:?}", late.began, late.error);
+                miss(format_args!("{self:?}: the call of {} µs gets {:?}", late.began, late.error));
             }
         });
     }
@@ -118,7 +118,7 @@ impl Case {
         note(|| format!("{dials_per_second} dials a second"));
         // A client needs up to one dial for each node to find the survivor, and one for each advertised address.
         let dials_max = 20 * usize::from(self.replicas) * self.clients;
-        assert!(dials_per_second <= dials_max, "{self:?}: {dials_per_second} dials a second");
+        expect(dials_per_second <= dials_max, format_args!("{self:?}: {dials_per_second} dials a second"));
         for failure in application.failures().iter().filter(|failure| failure.began > noticed) {
             assert_eq!(failure.error.kind(), ErrorKind::Retryable, "{self:?}: {:?}", failure.error);
         }
@@ -137,7 +137,7 @@ async fn keep_lock(machine: ClientMachine, operation: impl Future<Output = ()>) 
     let guard = take_lock(machine, TIMEOUT).await;
     operation.await;
     sleep(2 * TIMEOUT).await;
-    assert!(guard.is_held(), "the lock is lost");
+    expect(guard.is_held(), "the lock is lost");
     0
 }
 

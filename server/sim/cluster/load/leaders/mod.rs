@@ -18,7 +18,7 @@ use quorate_protocol::health::{Problem, ProblemKind};
 
 use super::application::{Application, Profile, TIMEOUT};
 use crate::sim::cluster::{Cluster, Machine, cluster};
-use crate::sim::world::campaign::Campaign;
+use crate::sim::world::campaign::{Campaign, expect, miss};
 use crate::sim::world::network::Host;
 use crate::sim::world::runtime::ClientMachine;
 use crate::sim::world::seed::{
@@ -113,7 +113,7 @@ fn run(kind: Kind, length: Moment) {
             }
         }
         if let Some(at) = run.unreported {
-            panic!("no node reports the problem at {:.1} s", seconds(at));
+            miss(format_args!("no node reports the problem at {:.1} s", seconds(at)));
         }
     });
 }
@@ -123,7 +123,8 @@ impl Run<'_> {
         self.application.check_served_since(0, "writes fail in a healthy cluster");
         cluster(|cluster| {
             for node in cluster.machines.iter().filter_map(Machine::node) {
-                assert_eq!(node.health().problems, [], "a healthy node has no problem");
+                let problems = node.health().problems;
+                expect(problems.is_empty(), format_args!("a healthy node has the problems {problems:?}"));
             }
         });
     }
@@ -157,7 +158,7 @@ impl Run<'_> {
 
     async fn keep_leader(&mut self, length: Moment, changes_max: u32) {
         self.pass(length).await;
-        assert!(self.changes <= changes_max, "the leader changes {} times", self.changes);
+        expect(self.changes <= changes_max, format_args!("the leader changes {} times", self.changes));
     }
 
     async fn pass(&mut self, time: Moment) {

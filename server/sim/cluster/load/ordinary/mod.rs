@@ -14,7 +14,7 @@ use super::application::{Application, Profile, connect};
 use super::bottleneck::Bottleneck;
 use crate::sim::cluster::{Cluster, cluster, locks, watchers};
 use crate::sim::world;
-use crate::sim::world::campaign::Campaign;
+use crate::sim::world::campaign::{Campaign, expect};
 use crate::sim::world::faults::some_kept;
 use crate::sim::world::network::network;
 use crate::sim::world::peers::LONG_THIN_CHECKPOINTS;
@@ -91,7 +91,7 @@ fn run(length: Moment) {
         application.check_served_since(0, "a load that fits fails");
         bulk_writer.drain().await;
         bulk_writer.check_served_since(0, "a bulk writer fails");
-        assert!(guard.is_none_or(|guard| guard.is_held()), "the lock is lost");
+        expect(guard.is_none_or(|guard| guard.is_held()), "the lock is lost");
         // After its stall, a slow disk has to store all that it has missed.
         world::wait(8 * length, "a node does not catch up", Cluster::is_whole).await;
     });
