@@ -178,7 +178,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
 
     fn reply(&mut self, name: &'static str, reply: Reply) {
         self.session.proxy.counts.refusals.note(name, &reply);
-        let only_queues = || name == "multi" || matches!(&reply, Reply::Status(status) if status == "QUEUED");
+        // A script can return any status.
+        let only_queues = || {
+            name == "multi"
+                || matches!(&reply, Reply::Status(status) if status == "QUEUED" && !name.starts_with("eval"))
+        };
         if is_no_auth(&reply) && self.session.is_logged_out() || !self.withheld.is_empty() && only_queues() {
             return self.withheld.push(reply);
         }
