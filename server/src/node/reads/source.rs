@@ -179,12 +179,14 @@ impl Source<'_> {
     /// The refusal of a read whose condition is not met in time.
     pub(super) fn why_not(&self, condition: &Condition) -> Refusal {
         let replica = &*self.context.replica;
-        let is_full = self.context.base.storage.disk.obstacle() == Some(Obstacle::DiskFull);
+        let disk = &self.context.base.storage.disk;
+        let is_full = disk.obstacle() == Some(Obstacle::DiskFull);
         match condition {
             _ if self.context.base.members.is_left_behind(replica) => Refusal::Stopping,
             Condition::Applied(_) => Refusal::Behind { applied: replica.applied() },
             _ if replica.is_leader() && replica.commit() < replica.last() && is_full => {
-                Refusal::NotReady(format!("it must store an entry before this read, but {}", Obstacle::DiskFull))
+                let why = disk.lack_of_process().map_or_else(|| Obstacle::DiskFull.to_string(), Into::into);
+                Refusal::NotReady(format!("it must store an entry before this read, but {why}"))
             }
             Condition::Confirmed(_) if replica.is_leader() => Refusal::NotReady(
                 "too few nodes have confirmed in time that it still leads: try again".into(),

@@ -144,7 +144,8 @@ impl DiskWatch {
         matches!(self.shortage, Some(Shortage::Quota | Shortage::DiskSpace))
     }
 
-    /// The problem that keeps this node from taking writes, if it is not the disk's. Other nodes see a stalled disk.
+    /// The problem that keeps this node from taking writes, if it is not the disk's. Other nodes see a full disk,
+    /// because the protocol has only one other obstacle, and a node with that one does not vote.
     pub(crate) fn lack_of_process(&self) -> Option<&'static str> {
         let why = "the node's process has run out of open files or memory: raise its limits ('ulimit -n')";
         (self.shortage == Some(Shortage::Other) && !self.is_stalled).then_some(why)
@@ -158,10 +159,7 @@ impl DiskWatch {
     /// The problem with the disk that keeps this node from taking writes; `None` if there is none.
     pub(crate) fn obstacle(&self) -> Option<Obstacle> {
         match self {
-            // Without files or memory, deleting data would not help, but a retry may.
-            Self { is_stalled: true, .. } | Self { shortage: Some(Shortage::Other), .. } => {
-                Some(Obstacle::DiskStalled)
-            }
+            Self { is_stalled: true, .. } => Some(Obstacle::DiskStalled),
             Self { shortage: Some(_), quota_wait: None, .. } => Some(Obstacle::DiskFull),
             _ => None,
         }
@@ -213,20 +211,6 @@ mod tests {
         let mut silent = |now, is_at_work| watch.tick(millis(now), TICK_MAX, is_at_work);
         assert_eq!([silent(5, false), silent(10, true), silent(15, false)], [0, 5, 0].map(millis));
         assert_eq!([silent(20, true), silent(25, true), silent(30, true)], [5, 10, 15].map(millis));
-    }
-
-    #[test]
-    fn a_lack_of_files_is_no_full_disk_for_other_nodes() {
-        let mut watch = asked();
-        let source = rustix::io::Errno::MFILE.into();
-        watch.answered(&LogEvent::Blocked(LogError::NoRoom {
-            operation: "create",
-            file: "log".into(),
-            source,
-        }));
-        assert_eq!(watch.obstacle(), Some(Obstacle::DiskStalled));
-        watch.answered(&LogEvent::Resumed);
-        assert_eq!((watch.obstacle(), watch.lack_of_process()), (None, None));
     }
 
     #[test]

@@ -483,7 +483,7 @@ fn want_of_threads_or_descriptors_costs_no_checkpoint() {
         world.settle();
     }
     assert_eq!(checkpoints_on_disk(&mut world, 1), kept);
-    assert_eq!(world.status(1).status().obstacle, Some(Obstacle::DiskStalled), "it takes no writes");
+    assert_eq!(world.status(1).status().obstacle, Some(Obstacle::DiskFull), "it takes no writes");
 }
 
 #[test]
