@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_protocol::entry::Entry;
+use quorate_protocol::entry::{self, Entry};
 use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::response::{Obstacle, Outcome};
 use quorate_protocol::{ConfigurationChange, Index, Quorums, parse, parse_prefix};
@@ -59,6 +59,9 @@ pub(super) const COUNTED: &[&str] = &[
 pub(super) trait Clusters: Scenario<Model = Requests> {
     /// Takes an entry that a node has applied. Returns whether the node's store is to be checked.
     fn applied(world: &mut World<Self>, host: Host, entry: &Entry<'_>) -> bool;
+
+    /// The last entry of a cluster that was passed to [`applied`](Self::applied).
+    fn last(&self, cluster: ClusterNumber) -> Index;
 
     /// Checks the store of a node. This is also called after each start and each install.
     fn check_store(&self, cluster: ClusterNumber, applied: Index, store: &Store);
@@ -182,6 +185,7 @@ impl<S: Clusters> World<S> {
         match notice {
             Notice::Started => {
                 machine.count(STARTS);
+                self.follow_recovery(host);
                 self.check_store_of(host);
             }
             Notice::Request(client, request) => {
@@ -200,6 +204,20 @@ impl<S: Clusters> World<S> {
             }
             Notice::Effects(effects) => self.follow_effects(host, effects),
             _ => {}
+        }
+    }
+
+    /// A single node applies all its durable entries when it starts, including those that it had not applied before.
+    fn follow_recovery(&mut self, host: Host) {
+        let machine = &self.machines[host];
+        let unseen = self.scenario.last(machine.cluster) + 1..=machine.applied().unwrap_or(0);
+        if unseen.is_empty() {
+            return;
+        }
+        let log = self.life(host).process.log.reader().verified_copy().unwrap();
+        for index in unseen.skip_while(|index| *index < log.first()) {
+            let bytes = log.read(index, 1).unwrap();
+            S::applied(self, host, &entry::iterate(&bytes).next().unwrap().unwrap());
         }
     }
 

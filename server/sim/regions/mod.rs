@@ -133,6 +133,10 @@ impl Clusters for Regions {
         false
     }
 
+    fn last(&self, cluster: ClusterNumber) -> Index {
+        self.oracle.last(cluster)
+    }
+
     fn check_store(&self, cluster: ClusterNumber, applied: Index, store: &Store) {
         self.oracle.check_store(cluster, applied, store);
     }

@@ -95,6 +95,10 @@ impl Clusters for Shards {
         entry.shard_step().is_some_and(|step| !matches!(step, Step::Load(_)))
     }
 
+    fn last(&self, shard: ShardId) -> Index {
+        self.oracle.last(shard)
+    }
+
     fn check_store(&self, shard: ShardId, applied: Index, store: &Store) {
         self.oracle.check_store(shard, applied, store);
     }
