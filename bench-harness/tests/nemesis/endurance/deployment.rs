@@ -10,10 +10,10 @@ use std::{fs, io, thread};
 use anyhow::{Context, Result, ensure};
 use bench_harness::systems::quorate::cluster::{Cluster, Links, Settings};
 use quorate_client::blocking::Wait;
-use quorate_client::{Client, Durability, NodeStatus, Quorums, Role, Status};
+use quorate_client::{Builder, Client, Durability, NodeStatus, Quorums, Role, Status};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-use super::applications::Demand;
+use super::applications::{Demand, Setup};
 use super::checks::elections::Elections;
 use super::checks::resources::Resources;
 use super::journal::Journal;
@@ -74,7 +74,7 @@ impl<'a> Deployment<'a> {
             programs,
             journal,
             demand,
-            client: connect(&cluster)?,
+            client: client(&cluster).connect()?,
             resources: Resources::new(plan, journal),
             elections: Elections::new(journal),
             proxy: Process::start(&mut proxy, directory.join("proxy.log"))?,
@@ -91,7 +91,13 @@ impl<'a> Deployment<'a> {
         self.wait_until("the proxy listens", |deployment| deployment.proxy_address().is_some())
     }
 
-    pub(crate) fn proxy_address(&self) -> Option<String> {
+    pub(crate) fn setup(&self) -> Result<Setup<'a>> {
+        let Self { plan, journal, demand, .. } = *self;
+        let proxy = self.proxy_address().context("the proxy does not listen")?;
+        Ok(Setup { plan, journal, demand, client: client(&self.cluster), proxy, is_light: false })
+    }
+
+    fn proxy_address(&self) -> Option<String> {
         Some(self.proxy.printed().split_once("listening on ")?.1.split_once('\n')?.0.to_owned())
     }
 
@@ -215,9 +221,9 @@ impl<'a> Deployment<'a> {
     }
 }
 
-/// A new client, whose calls outlast every event.
-pub(crate) fn connect(cluster: &Cluster) -> Result<Client> {
-    Ok(Client::builder().servers(servers(cluster)).deadline(WAIT_MAX).connect()?)
+/// A client whose calls outlast every event.
+fn client(cluster: &Cluster) -> Builder {
+    Client::builder().servers(servers(cluster)).deadline(WAIT_MAX)
 }
 
 /// The command `quorate` for this cluster.

@@ -21,6 +21,8 @@ pub(crate) enum Violation {
     Memory,
     Disk,
     Descriptors,
+    /// A resource still grows at the end of a long run.
+    Growth,
     Election,
     LostLock,
     Status,

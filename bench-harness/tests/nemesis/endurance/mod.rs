@@ -14,7 +14,8 @@
 //!
 //! The seed determines the choices, but not the timing. If a run fails, the logs of its processes are kept.
 //!
-//! [`operator`] has tests of its own, about the mistakes of those who run shards and regions.
+//! In `life`, the same applications use a cluster that goes through the procedures of the manual. [`operator`] has tests
+//! of its own, about the mistakes of those who run shards and regions.
 //!
 //! # Omissions
 //!
@@ -26,6 +27,8 @@ mod checks;
 mod deployment;
 mod events;
 mod journal;
+#[cfg(feature = "tls")]
+mod life;
 mod operator;
 mod plan;
 pub(crate) mod programs;
@@ -78,7 +81,8 @@ fn endure(deployment: &mut Deployment<'_>) -> Result<()> {
     let mut rng = Rng::with_seed(plan.seed);
     deployment.wait_ready()?;
     let applications = thread::scope(|scope| {
-        let running = Running::start(scope, deployment, &mut rng)?;
+        let running =
+            Running::start(scope, applications::all(plan, &mut rng), &deployment.setup()?, &mut rng)?;
         deployment.wait_until("the store is filled", |_| demand.is_filled())?;
         for event in events::schedule(plan, journal, rng.fork()).take_while(|_| !running.has_failed()) {
             event.happen(deployment, &mut rng).context(event.name)?;

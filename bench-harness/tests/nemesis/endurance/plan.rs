@@ -15,6 +15,9 @@ pub(crate) const SAMPLE: Plan = Plan { seed: 1, time: Duration::ZERO, memory_mib
 /// With much less memory, the fixed allowance would hide a store that takes twice its size.
 const MINUTE: Plan = Plan { seed: 1, time: Duration::from_secs(60), memory_mib: 192 };
 
+/// The data of a cluster that lives through the manual. Each node has room for many times that.
+pub(crate) const LIFE: Plan = Plan { memory_mib: 4, ..SAMPLE };
+
 const LONG: Plan = Plan { seed: 21, time: Duration::from_secs(1800), ..MINUTE };
 
 /// One run.
@@ -46,6 +49,10 @@ impl Plan {
 
     fn seeds(self, count: u64) -> impl Iterator<Item = Self> {
         (self.seed..self.seed + count).map(move |seed| Self { seed, ..self })
+    }
+
+    pub(crate) fn lasting(self, seed: u64, time: Duration) -> Self {
+        Self { seed, time, ..self }
     }
 
     /// The command that repeats this run.

@@ -11,6 +11,7 @@ use rustix::process::Signal;
 
 use crate::support::{PROGRAM, text};
 
+#[derive(Clone)]
 pub(crate) struct Programs {
     pub(crate) directory: PathBuf,
 }
@@ -18,10 +19,8 @@ pub(crate) struct Programs {
 impl Programs {
     /// Those in `QUORATE_ENDURANCE_PROGRAMS`, or else those beside the harness.
     pub(crate) fn find() -> Self {
-        if let Some(directory) = std::env::var_os("QUORATE_ENDURANCE_PROGRAMS") {
-            // Cargo runs a test in the directory of its package.
-            let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-            return Self { directory: workspace.join(directory) };
+        if let Some(programs) = Self::named_by("QUORATE_ENDURANCE_PROGRAMS") {
+            return programs;
         }
         let built = Self { directory: Path::new(PROGRAM).parent().unwrap().to_owned() };
         let help = built.command("quorate").arg("--help").output().unwrap();
@@ -29,6 +28,12 @@ impl Programs {
         let has_server = built.directory.join("quorate-server").exists();
         assert!(has_proxy && has_server, "build the programs first: cargo test --workspace --no-run");
         built
+    }
+
+    pub(crate) fn named_by(variable: &str) -> Option<Self> {
+        // Cargo runs a test in the directory of its package.
+        let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+        Some(Self { directory: workspace.join(std::env::var_os(variable)?) })
     }
 
     pub(crate) fn node(&self) -> Program {

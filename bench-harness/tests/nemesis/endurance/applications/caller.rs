@@ -5,16 +5,15 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail};
 use fastrand::Rng;
-use quorate_client::Client;
 use quorate_client::blocking::Wait;
 use quorate_client::redis::resp::Reply;
+use quorate_client::{Builder, Client};
 
-use super::Demand;
 use super::model::{Deadline, Record};
 use super::redis::Redis;
-use crate::endurance::deployment::{Deployment, connect};
+use super::{Demand, Setup};
 use crate::endurance::journal::{Journal, Violation};
 use crate::endurance::plan::Plan;
 use crate::support::WAIT_MAX;
@@ -28,35 +27,45 @@ const PROXY_ODDS: u8 = 6;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
+/// The pause before a call at a light load, once the store is filled.
+const REST: Duration = Duration::from_millis(200);
+
 pub(crate) struct Caller<'a> {
     pub(super) plan: Plan,
     pub(super) journal: &'a Journal,
     pub(super) demand: &'a Demand,
     pub(super) rng: Rng,
     pub(super) client: Client,
+    builder: Builder,
     redis: Redis,
+    is_light: bool,
 }
 
 impl<'a> Caller<'a> {
-    pub(super) fn new(deployment: &Deployment<'a>, rng: Rng) -> Result<Self> {
-        let Deployment { plan, journal, demand, .. } = *deployment;
+    pub(super) fn new(setup: &Setup<'a>, rng: Rng) -> Result<Self> {
+        let Setup { plan, journal, demand, is_light, .. } = *setup;
         for group in [NATIVE, PROXIED] {
             journal.require(group, &["set", "delete", "expire", "get", "increment"]);
         }
-        let proxy = deployment.proxy_address().context("the proxy does not listen")?;
-        let (client, redis) = (connect(&deployment.cluster)?, Redis::connect(&proxy)?);
-        Ok(Self { plan, journal, demand, rng, client, redis })
+        let builder = setup.client.clone();
+        let (client, redis) = (builder.clone().connect()?, Redis::connect(&setup.proxy)?);
+        Ok(Self { plan, journal, demand, rng, client, builder, redis, is_light })
+    }
+
+    /// A further client, with connections of its own.
+    pub(super) fn connect(&self) -> Result<Client> {
+        Ok(self.builder.clone().connect()?)
     }
 
     pub(super) fn set(&mut self, records: &[Record]) -> Result<()> {
-        let native = |client: &Client| {
+        let native = |client: &Client, records: &[Record]| {
             let sets = records.iter().map(|Record { key, value, deadline }| match deadline {
                 Some(deadline) => client.set(key, value).expires_at(deadline.time()),
                 None => client.set(key, value),
             });
             Ok(client.batch_of(sets).wait().map(drop)?)
         };
-        self.either("set", native, |redis| {
+        self.write("set", records, native, |redis| {
             for Record { key, value, deadline } in records {
                 match deadline {
                     Some(Deadline(ms)) => {
@@ -70,10 +79,10 @@ impl<'a> Caller<'a> {
     }
 
     pub(super) fn delete(&mut self, records: &[Record]) -> Result<()> {
-        let native = |client: &Client| {
+        let native = |client: &Client, records: &[Record]| {
             Ok(client.batch_of(keys(records).map(|key| client.delete(key))).wait().map(drop)?)
         };
-        self.either("delete", native, |redis| {
+        self.write("delete", records, native, |redis| {
             keys(records).for_each(|key| redis.push("DEL", key, &[]));
             redis.send().map(drop)
         })
@@ -82,10 +91,10 @@ impl<'a> Caller<'a> {
     pub(super) fn expire(&mut self, records: &mut [Record], deadline: Deadline) -> Result<()> {
         records.iter_mut().for_each(|record| record.deadline = Some(deadline));
         let (time, ms) = (deadline.time(), deadline.0.to_string());
-        let native = |client: &Client| {
+        let native = |client: &Client, records: &[Record]| {
             Ok(client.batch_of(keys(records).map(|key| client.expire_at(key, time))).wait().map(drop)?)
         };
-        self.either("expire", native, |redis| {
+        self.write("expire", records, native, |redis| {
             keys(records).for_each(|key| redis.push("PEXPIREAT", key, &[ms.as_bytes()]));
             redis.send().map(drop)
         })
@@ -144,12 +153,30 @@ impl<'a> Caller<'a> {
         insist(self.journal, NATIVE, name, || call(&self.client))
     }
 
+    fn write(
+        &mut self,
+        name: &'static str,
+        records: &[Record],
+        native: impl Fn(&Client, &[Record]) -> Result<()>,
+        proxied: impl Fn(&mut Redis) -> Result<()>,
+    ) -> Result<()> {
+        let keys_max = if self.is_light { 1 } else { usize::MAX };
+        self.either(
+            name,
+            |client| records.chunks(keys_max).try_for_each(|batch| native(client, batch)),
+            proxied,
+        )
+    }
+
     fn either<T>(
         &mut self,
         name: &'static str,
         native: impl Fn(&Client) -> Result<T>,
         proxied: impl Fn(&mut Redis) -> Result<T>,
     ) -> Result<T> {
+        if self.is_light && self.demand.is_filled() && !self.demand.is_over() {
+            thread::sleep(REST);
+        }
         match self.rng.u8(..PROXY_ODDS) {
             0 => insist(self.journal, PROXIED, name, || proxied(&mut self.redis)),
             _ => self.call(name, native),

@@ -15,7 +15,7 @@ use crate::endurance::journal::Violation;
 const COUNTERS: u8 = 16;
 const PAUSE: Duration = Duration::from_millis(80);
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Counters {
     sums: BTreeMap<String, i64>,
 }

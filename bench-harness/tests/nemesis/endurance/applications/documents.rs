@@ -17,6 +17,7 @@ const SIZES: [usize; 6] = [600, 2_000, 10_000, 40_000, 200_000, 1_000_000];
 /// The size with which the store is filled.
 const FIRST_SIZE: usize = 40_000;
 
+#[derive(Clone)]
 pub(super) struct Documents {
     population: Population,
     size: usize,

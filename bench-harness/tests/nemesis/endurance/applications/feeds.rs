@@ -18,6 +18,7 @@ pub(super) const FEEDS: u8 = 4;
 const BYTES_PER_SECOND: u64 = 24 * MIB;
 const PAUSE: Duration = Duration::from_millis(200);
 
+#[derive(Clone)]
 pub(super) struct Feed {
     key: String,
     latest: Option<Record>,

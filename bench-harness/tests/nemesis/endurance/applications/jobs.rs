@@ -18,23 +18,27 @@ const PREFIX: &str = "job/";
 const JOBS_MAX: usize = 200;
 const PAUSE: Duration = Duration::from_millis(500);
 
+#[derive(Default)]
 pub(super) struct Jobs {
-    /// One watch for the whole run. The other applications overrun the history, which it has to survive.
-    events: Events,
+    /// One watch from the start on. The other applications overrun the history, which it has to survive.
+    events: Option<Events>,
     /// The jobs according to the watch.
     mirror: BTreeMap<Vec<u8>, Entry>,
 }
 
-impl Jobs {
-    pub(super) fn new(worker: &Client) -> Self {
-        Self { events: worker.watch(starting_with(PREFIX)).with_current(), mirror: BTreeMap::new() }
+/// Between two steps, there are no jobs.
+impl Clone for Jobs {
+    fn clone(&self) -> Self {
+        Self::default()
     }
+}
 
+impl Jobs {
     /// Checks that the watch and a scan both find just these jobs.
     fn expect(&mut self, caller: &Caller<'_>, jobs: &[Record]) -> Result<()> {
-        let began = Instant::now();
+        let (began, events) = (Instant::now(), self.events.as_mut().expect("the application has begun"));
         while self.mirror.len() != jobs.len() {
-            let event = self.events.next().wait_timeout(WAIT_MAX.saturating_sub(began.elapsed())).flatten();
+            let event = events.next().wait_timeout(WAIT_MAX.saturating_sub(began.elapsed())).flatten();
             match event
                 .with_context(|| format!("a watch has {} jobs, not {}", self.mirror.len(), jobs.len()))?
             {
@@ -58,7 +62,8 @@ impl Jobs {
 impl Application for Jobs {
     fn begin(&mut self, caller: &mut Caller<'_>) -> Result<()> {
         caller.journal.require(NATIVE, &["watch", "scan", "delete a prefix"]);
-        Ok(self.events.begin().wait()?)
+        let events = caller.connect()?.watch(starting_with(PREFIX)).with_current();
+        Ok(self.events.insert(events).begin().wait()?)
     }
 
     fn step(&mut self, caller: &mut Caller<'_>) -> Result<()> {

@@ -1,5 +1,8 @@
 //! A lock that is nearly always held, and a rival that tries to take it. A healthy cluster loses no lock.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -19,23 +22,20 @@ const TTL: Duration = Duration::from_secs(10);
 
 const PAUSE: Duration = Duration::from_millis(500);
 
+#[derive(Clone, Default)]
 pub(super) struct Locks {
-    rival: Client,
-    /// The fencing token of the last holder.
-    token: u64,
+    rival: Option<Client>,
+    /// The fencing token of the last holder. Snapshots share it, as it must rise even after a restore.
+    token: Arc<AtomicU64>,
 }
 
 impl Locks {
-    pub(super) fn new(rival: &Client) -> Self {
-        Self { rival: rival.clone(), token: 0 }
-    }
-
     fn hold(&self, caller: &Caller<'_>, guard: &LockGuard, time: Duration) -> Result<()> {
-        let began = Instant::now();
+        let (began, rival) = (Instant::now(), self.rival.as_ref().expect("the application has begun"));
         let (mut held_at, mut time_left) = (began, guard.time_left());
         while began.elapsed() < time && !caller.demand.is_over() {
             thread::sleep(PAUSE);
-            let rival = caller.call("try a held lock", |_| Ok(self.rival.lock(NAME).try_once().wait()?))?;
+            let rival = caller.call("try a held lock", |_| Ok(rival.lock(NAME).try_once().wait()?))?;
             let now = Instant::now();
             if !guard.is_held() {
                 let text = format!("a lock was lost after {:.1?}", began.elapsed());
@@ -58,6 +58,7 @@ impl Application for Locks {
     fn begin(&mut self, caller: &mut Caller<'_>) -> Result<()> {
         caller.journal.require(NATIVE, &["lock", "try a held lock"]);
         caller.journal.require("seen", &["renewal of a lock"]);
+        self.rival = Some(caller.connect()?);
         Ok(())
     }
 
@@ -65,11 +66,11 @@ impl Application for Locks {
         let guard = caller.call("lock", |client| {
             client.lock(NAME).ttl(TTL).try_for(WAIT_MAX).wait()?.ok().context("the lock is not free")
         })?;
-        if guard.token() <= self.token {
-            let text = format!("the fencing token {} follows {}", guard.token(), self.token);
+        let earlier = self.token.swap(guard.token(), Relaxed);
+        if guard.token() <= earlier {
+            let text = format!("the fencing token {} follows {earlier}", guard.token());
             caller.journal.violation(Violation::Model, text);
         }
-        self.token = guard.token();
         let time = TTL.mul_f64(0.5 + 3.0 * caller.rng.f64());
         self.hold(caller, &guard, time)?;
         if let Err(error) = guard.release().wait() {

@@ -20,13 +20,14 @@ use std::thread::{Scope, ScopedJoinHandle};
 
 use anyhow::Result;
 use fastrand::Rng;
-use quorate_client::Client;
+use quorate_client::{Builder, Client};
 
-use super::deployment::Deployment;
+use super::journal::Journal;
+use super::plan::Plan;
 use caller::Caller;
 
-pub(crate) trait Application: Send {
-    /// Writes the first data, and tells the journal what it requires.
+pub(crate) trait Application: Send + Snapshot {
+    /// Runs at each start. It writes the data that is missing, and tells the journal what it requires.
     fn begin(&mut self, _caller: &mut Caller<'_>) -> Result<()> {
         Ok(())
     }
@@ -40,16 +41,39 @@ pub(crate) trait Application: Send {
     }
 }
 
-fn all(deployment: &Deployment<'_>, rng: &mut Rng) -> Vec<Box<dyn Application>> {
-    let percent = deployment.plan.memory_bytes() as usize / 100;
+pub(crate) trait Snapshot {
+    /// The application with its present model, as it has to go on after a restore to this moment.
+    fn snapshot(&self) -> Box<dyn Application>;
+}
+
+impl<A: Application + Clone + 'static> Snapshot for A {
+    fn snapshot(&self) -> Box<dyn Application> {
+        Box::new(self.clone())
+    }
+}
+
+/// What applications are started with.
+pub(crate) struct Setup<'a> {
+    pub(crate) plan: Plan,
+    pub(crate) journal: &'a Journal,
+    pub(crate) demand: &'a Demand,
+    pub(crate) client: Builder,
+    /// The address of the Redis proxy.
+    pub(crate) proxy: String,
+    /// At a light load, applications rest between calls. They also write each key by itself, as shards require.
+    pub(crate) is_light: bool,
+}
+
+pub(crate) fn all(plan: Plan, rng: &mut Rng) -> Vec<Box<dyn Application>> {
+    let percent = plan.memory_bytes() as usize / 100;
     // The level swings by a few percent around `full`.
     let (full, sessions) = (rng.usize(74..=86), rng.usize(48..=66));
     let mut all: Vec<Box<dyn Application>> = vec![
         Box::new(sessions::Sessions::new(sessions * percent)),
         Box::new(documents::Documents::new((full - sessions) * percent)),
         Box::new(counters::Counters::default()),
-        Box::new(jobs::Jobs::new(&deployment.client)),
-        Box::new(locks::Locks::new(&deployment.client)),
+        Box::new(jobs::Jobs::default()),
+        Box::new(locks::Locks::default()),
     ];
     all.extend((0..feeds::FEEDS).map(|number| Box::new(feeds::Feed::new(number)) as _));
     all
@@ -92,13 +116,15 @@ pub(crate) struct Running<'a> {
 impl<'a> Running<'a> {
     pub(crate) fn start(
         scope: &'a Scope<'a, '_>,
-        deployment: &Deployment<'a>,
+        applications: Vec<Box<dyn Application>>,
+        setup: &Setup<'a>,
         rng: &mut Rng,
     ) -> Result<Self> {
-        let demand = deployment.demand;
+        let demand = setup.demand;
+        demand.is_over.store(false, Relaxed);
         let mut running = Self { demand, threads: Vec::new() };
-        for mut application in all(deployment, rng) {
-            let mut caller = Caller::new(deployment, rng.fork())?;
+        for mut application in applications {
+            let mut caller = Caller::new(setup, rng.fork())?;
             demand.filling.fetch_add(1, Relaxed);
             running.threads.push(scope.spawn(move || {
                 let begun = application.begin(&mut caller);

@@ -14,6 +14,7 @@ static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
     noise
 });
 
+#[derive(Clone)]
 pub(super) struct Record {
     pub(super) key: String,
     pub(super) value: &'static [u8],

@@ -19,6 +19,7 @@ const BATCH_BYTES_MAX: usize = 1_000_000;
 /// For the pace, a key counts as at least this many bytes, as small keys are much work.
 const PACE_BYTES_MIN: usize = 4 << 10;
 
+#[derive(Clone)]
 pub(super) struct Population {
     prefix: &'static str,
     queue: VecDeque<Record>,

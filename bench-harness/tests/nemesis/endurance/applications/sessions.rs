@@ -23,6 +23,7 @@ const RENEWED_BYTES_PER_SECOND: u64 = 128 * MIB;
 /// One of this many steps is a wave.
 const WAVE_ODDS: u8 = 4;
 
+#[derive(Clone)]
 pub(super) struct Sessions {
     population: Population,
     size: usize,

@@ -154,14 +154,19 @@ impl Gauge {
 
 /// The kernel keeps the peak, so none is missed between two looks. A process that has just ended has none.
 fn resident_mib_peak(process: u32) -> u64 {
+    status_figure(process, "VmHWM:").div_ceil(1024)
+}
+
+/// A number from the kernel's status of a process. Memory is in KiB.
+pub(crate) fn status_figure(process: u32, label: &str) -> u64 {
     let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap();
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
-    kib.map_or(0, |kib| kib.trim().parse::<u64>().unwrap().div_ceil(1024))
+    let figure = status.lines().find_map(|line| line.strip_prefix(label)?.split_whitespace().next());
+    figure.map_or(0, |figure| figure.parse().unwrap())
 }
 
 /// Leaves out one descriptor for each segment or spare, as the bound on the disk covers those. The kernel adds
 /// "(deleted)" to the name of a removed segment, so that one counts.
-fn descriptors(process: u32) -> u64 {
+pub(crate) fn descriptors(process: u32) -> u64 {
     let open = fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
     let names: Vec<_> =
         open.flat_map(|link| fs::read_link(link.path())).map(|name| name.into_os_string()).collect();
@@ -174,7 +179,7 @@ fn descriptors(process: u32) -> u64 {
 }
 
 /// Files may vanish while they are counted.
-fn disk_bytes(directory: &Path) -> u64 {
+pub(crate) fn disk_bytes(directory: &Path) -> u64 {
     let bytes = |file: fs::DirEntry| match file.metadata() {
         Ok(metadata) if metadata.is_dir() => disk_bytes(&file.path()),
         metadata => metadata.map_or(0, |metadata| metadata.blocks() * 512),

@@ -23,7 +23,7 @@ mod advice;
 mod regions;
 mod rules;
 mod shell;
-mod site;
+pub(super) mod site;
 mod unequal;
 mod view;
 

@@ -327,7 +327,7 @@ impl<'a> Site<'a> {
 }
 
 /// Takes a loopback address that no other test uses.
-pub(super) fn reserve_host() -> Result<TcpListener> {
+pub(crate) fn reserve_host() -> Result<TcpListener> {
     let byte = || fastrand::u8(1..255);
     let reserve = |_| TcpListener::bind((Ipv4Addr::new(127, byte(), byte(), byte()), RESERVING_PORT)).ok();
     (0..8).find_map(reserve).context("no loopback address is free")
