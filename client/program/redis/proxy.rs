@@ -17,7 +17,7 @@ use super::engine::{Common, Layout, Splitting};
 use super::refusals::Refusals;
 use super::users::{Origin, Users};
 
-/// How long connections may take to answer what they have received, when the proxy stops.
+/// How long a stop may take, whatever the timeout of calls is. Sessions that are not ended by then expire later.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Whether the commands of a connection keep their order across all keys, or only within each slot.
@@ -138,13 +138,13 @@ impl Proxy {
     pub(crate) async fn stop(&self) {
         self.is_stopping.set(true);
         self.interruption.notify(usize::MAX);
-        let all_closed = async {
+        let stopped = async {
             while self.counts.connections.get() > 0 {
                 self.closed.listen().await;
             }
+            self.users.close().await;
         };
-        within(Timer::after(STOP_TIME_MAX), all_closed).await;
-        self.users.close().await;
+        within(Timer::after(STOP_TIME_MAX), stopped).await;
     }
 
     pub(super) fn origin(&self, peer: &Peer) -> Origin {

@@ -103,6 +103,20 @@ fn commands_that_wait_in_the_socket_at_a_signal_are_answered() {
 }
 
 #[test]
+#[ignore = "slow: waits until the proxy gives up"]
+fn a_stop_does_not_wait_for_the_timeout_of_a_command() {
+    let (mut cluster, mut proxy) = small(&["--timeout", "1h"]);
+    let mut client = proxy.connect();
+    assert_eq!(client.ask("INCR a"), ":1");
+    cluster.pause(cluster.leader().unwrap()).unwrap();
+    client.send("CLIENT GETNAME\r\nINCR a\r\n");
+    assert_eq!(client.reply(), "$-1");
+    kill_process(Pid::from_child(&proxy.process), Signal::TERM).unwrap();
+    assert_eq!(client.reply(), "");
+    assert_eq!(proxy.process.wait().unwrap().code(), Some(0));
+}
+
+#[test]
 fn a_port_that_is_in_use_is_named_with_its_option() {
     let (node, taken) = (socket(), socket());
     for option in ["--listen", "--http"] {

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use quorate_client::blocking::Wait;
@@ -10,17 +12,23 @@ use quorate_server::embedded;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use super::site::POLL;
 use crate::endurance::plan::ELECTION_TIMEOUT;
 use crate::endurance::programs::{Process, Programs};
-use crate::support::{signal, wait_for};
+use crate::support::signal;
 
 /// Backups come and go many times in a run, and reach back further than any procedure takes.
 const SCHEDULE: [&str; 3] = ["--every=2m", "--keep=3", "--follow"];
+
+/// The manual promises 9 s for a node, and 5 s for the proxy.
+const STOP_TIME_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Machine {
     pub(super) directory: PathBuf,
     pub(super) address: String,
     pub(super) peer_address: String,
+    /// When it got these addresses.
+    pub(super) placed_at: Instant,
     /// The lines of the settings file.
     pub(super) settings: BTreeMap<&'static str, Value>,
     /// Whether the node starts inside an application, with these settings in its builder.
@@ -59,7 +67,18 @@ impl Machine {
             ("busy-poll-us", json!(0)),
         ]);
         let (is_embedded, node, schedule, starts) = (false, None, None, 0);
-        Ok(Self { directory, address, peer_address, settings, is_embedded, node, schedule, starts })
+        let placed_at = Instant::now();
+        Ok(Self {
+            directory,
+            address,
+            peer_address,
+            placed_at,
+            settings,
+            is_embedded,
+            node,
+            schedule,
+            starts,
+        })
     }
 
     /// A path on this machine, for a command line.
@@ -73,7 +92,9 @@ impl Machine {
         self.settings.retain(|_, value| !value.is_null());
         // JSON writes these values as TOML does.
         let file: String = self.settings.iter().map(|(name, value)| format!("{name} = {value}\n")).collect();
-        Ok(fs::write(self.path("main.toml"), file)?)
+        // A program that has just been started may be reading the file.
+        fs::write(self.path("main.new"), file)?;
+        Ok(fs::rename(self.path("main.new"), self.path("main.toml"))?)
     }
 
     pub(super) fn listens_for_peers(&self) -> bool {
@@ -172,7 +193,16 @@ pub(super) fn check_running(process: &mut Process) -> Result<()> {
 /// As systemd does. A program that has not yet installed its handler ends by the signal, which counts as success.
 pub(super) fn stop(mut process: Process) -> Result<()> {
     signal(&process.child, Signal::TERM);
-    let exit = wait_for("the end of a process after SIGTERM", || process.child.try_wait().unwrap());
+    let began = Instant::now();
+    while process.child.try_wait()?.is_none() {
+        ensure!(
+            began.elapsed() < STOP_TIME_MAX,
+            "a process does not end after SIGTERM: {}",
+            process.printed()
+        );
+        thread::sleep(POLL);
+    }
+    let exit = process.child.wait()?;
     ensure!(exit.code().is_none_or(|code| code == 0), "a stop has ended with {exit}: {}", process.printed());
     Ok(())
 }

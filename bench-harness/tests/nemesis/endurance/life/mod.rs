@@ -77,6 +77,8 @@ fn passes(plan: Plan, programs: &Programs, is_sample: bool) -> bool {
         if let Err(error) = procedures::live(&mut life, is_sample) {
             journal.violation(Violation::Progress, format!("{error:#}"));
         }
+        // Without nodes, the applications would only add failed calls.
+        let _ = life.running.take().map(Running::stop);
         life.site.level.judge(&journal);
         life.site.level.to_string()
     });
@@ -90,7 +92,6 @@ fn passes(plan: Plan, programs: &Programs, is_sample: bool) -> bool {
 
 /// A run: the site, and the applications that use it.
 struct Life<'a, 'env> {
-    /// These are told to end before the nodes do.
     running: Option<Running<'a>>,
     /// The applications, while they do not run.
     stopped: Vec<Box<dyn Application>>,

@@ -28,7 +28,7 @@ pub(super) const PROXY_TOKEN: &str = "proxy.token";
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The pause between two looks at a command that runs, and between two tries of one.
-const POLL: Duration = Duration::from_millis(20);
+pub(super) const POLL: Duration = Duration::from_millis(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(400);
 
 /// A cluster without shards counts as this one.

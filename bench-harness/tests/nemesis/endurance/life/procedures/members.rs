@@ -1,5 +1,7 @@
 //! docs/changing-a-cluster.md, and the replacement of a machine.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Context, Result};
 use quorate_protocol::shard::ShardId;
 use serde_json::{Value, json};
@@ -12,6 +14,9 @@ const MEMBERS_MAX: u8 = 5;
 
 /// There are few numbers to choose from, so those of removed nodes return.
 const ID_MAX: u8 = 7;
+
+/// Running clients learn of a new address within this time.
+const DISCOVERY: Duration = Duration::from_secs(60);
 
 pub(super) fn grow(life: &mut Life<'_, '_>) -> Result<()> {
     let shard = life.any_shard();
@@ -40,6 +45,7 @@ pub(super) fn change_quorum(life: &mut Life<'_, '_>) -> Result<()> {
 pub(super) fn move_node(life: &mut Life<'_, '_>) -> Result<()> {
     let member = life.any_victim()?;
     let site = &mut life.site;
+    wait_for_clients(site, member)?;
     let (old, address, peer_address) = (replica(site, member), site.new_address()?, site.new_address()?);
     let machine = site.machine(member);
     machine.stop_node()?;
@@ -49,7 +55,7 @@ pub(super) fn move_node(life: &mut Life<'_, '_>) -> Result<()> {
     }
     let listen_peers = json!(machine.settings.get("listen-peers").map(|_| &peer_address));
     machine.edit([("listen", json!(address)), ("listen-peers", listen_peers), ("replica", listed)])?;
-    (machine.address, machine.peer_address) = (address, peer_address);
+    (machine.address, machine.peer_address, machine.placed_at) = (address, peer_address, Instant::now());
     site.start_node(member)?;
     site.quorate(member.shard, &format!("members replace {}", replica(site, member)))?;
     after_change(life, member.shard)
@@ -57,6 +63,7 @@ pub(super) fn move_node(life: &mut Life<'_, '_>) -> Result<()> {
 
 pub(super) fn replace_machine(life: &mut Life<'_, '_>) -> Result<()> {
     let member = life.any_victim()?;
+    wait_for_clients(&mut life.site, member)?;
     let dead = life.site.machines.remove(&member).context("the member has no machine")?;
     let is_embedded = dead.is_embedded;
     dead.destroy();
@@ -75,6 +82,12 @@ pub(super) fn make_resilient(life: &mut Life<'_, '_>, shard: ShardId) -> Result<
     } else {
         set_quorum(life, shard, majority(size))
     }
+}
+
+/// If writes need all of several members, they are refused while one restarts.
+pub(super) fn allow_restarts(life: &mut Life<'_, '_>, shard: ShardId) -> Result<()> {
+    let size = size(&life.site, shard);
+    if size > 1 && life.site.quorums[&shard] == size { set_quorum(life, shard, size - 1) } else { Ok(()) }
 }
 
 pub(super) fn grow_to(life: &mut Life<'_, '_>, shard: ShardId, members: u8) -> Result<()> {
@@ -123,6 +136,7 @@ fn remove(life: &mut Life<'_, '_>, shard: ShardId) -> Result<()> {
         add(life, shard, 1)?;
     }
     let member = life.rng.choice(removable(&life.site)).context("no member can be removed")?;
+    wait_for_clients(&mut life.site, member)?;
     let (size, mut options) = (size(&life.site, shard), String::new());
     if life.site.quorums[&shard] == size {
         if life.site.is_old {
@@ -137,6 +151,14 @@ fn remove(life: &mut Life<'_, '_>, shard: ShardId) -> Result<()> {
     machine.destroy();
     follow_members(&mut life.site, shard, size)?;
     after_change(life, shard)
+}
+
+/// Waits until the clients know another address of the shard than the one that is about to go.
+fn wait_for_clients(site: &mut Site, leaving: Member) -> Result<()> {
+    let others = site.members(leaving.shard).into_iter().filter(|member| *member != leaving);
+    let oldest =
+        others.map(|member| site.machines[&member].placed_at).min().context("no member would stay")?;
+    site.pass(DISCOVERY.saturating_sub(oldest.elapsed()))
 }
 
 /// A quorum that was the majority stays the majority. In the previous release, the operator sees to that.

@@ -23,6 +23,7 @@ pub(super) fn deploy(life: &mut Life<'_, '_>) -> Result<()> {
 }
 
 pub(super) fn upgrade(life: &mut Life<'_, '_>) -> Result<()> {
+    life.site.shards().into_iter().try_for_each(|shard| members::allow_restarts(life, shard))?;
     let site = &mut life.site;
     let was_old = site.is_old;
     site.install(life.programs)?;
@@ -40,9 +41,8 @@ pub(super) fn upgrade(life: &mut Life<'_, '_>) -> Result<()> {
 /// One step of a rolling restart.
 pub(super) fn restart(life: &mut Life<'_, '_>, member: Member) -> Result<()> {
     let (site, Member { shard, id }, began) = (&mut life.site, member, Instant::now());
-    let (quorum, size) = (site.quorums[&shard], members::size(site, shard));
-    // At n = 1, an election needs all members.
-    let pauses = quorum == size || quorum == 1;
+    // The node may be the only one. And at n = 1, an election needs all members.
+    let pauses = site.quorums[&shard] == 1;
     site.quorate(shard, &if pauses { "wait".to_owned() } else { format!("wait --may-stop {id}") })?;
     site.machine(member).stop_node()?;
     site.start_node(member)?;
@@ -63,6 +63,7 @@ pub(super) fn embed(life: &mut Life<'_, '_>) -> Result<()> {
         let machine = life.site.machine(member);
         if machine.is_embedded || member == chosen {
             machine.is_embedded = member == chosen;
+            members::allow_restarts(life, member.shard)?;
             restart(life, member)?;
         }
     }
