@@ -21,6 +21,7 @@ jobs:
           - known_bugs
           - overload_searches
           - endurance
+          - long_life
           - exhaustive
           - many_power_cuts
           - cluster_power_cuts
@@ -44,7 +45,7 @@ jobs:
           fetch-depth: 0 # The releases are built from the history.
       - uses: ./.github/actions/rust
       - uses: actions/cache@v5
-        if: matrix.step == 'upgrades'
+        if: matrix.step == 'upgrades' || matrix.step == 'long_life'
         with:
           path: target/released
           key: ${{ runner.os }}-${{ matrix.step }}-${{ hashFiles('.ci/upgrade') }}
