@@ -70,6 +70,10 @@ const EXIT_DISK: u8 = 5;
 )]
 struct Command {
     /// A TOML file with settings, named like the flags: id = 1. Flags and environment variables override it
+    ///
+    /// Set `data` in the file. Otherwise the node and the tools use ./quorate-data, or the working directory itself if
+    /// the data is only there. For /etc/quorate/NAME.toml they look in /var/lib/quorate/NAME instead, unless
+    /// ./quorate-data exists. If both directories have data, they use quorate-data and warn.
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
     config: Option<PathBuf>,
 
