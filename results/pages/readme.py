@@ -1,11 +1,11 @@
-"""The tables of README.md: what each quorum costs and buys, and Quorate beside Redis and etcd."""
+"""The tables of README.md: what each quorum costs and buys, and Quorate beside other stores."""
 
 from collections.abc import Mapping
 
 from . import markdown, quorums, stores
-from .report import Report, without_brackets
+from .report import Report, number, without_brackets
 
-COMPARED = ("quorate", "redis", "etcd")
+COMPARED = ("quorate", "postgres", "redis", "etcd")
 
 
 def outages(reports: Mapping[str, Report]) -> str:
@@ -17,10 +17,13 @@ def disk_rows(disk: str, versus: Report) -> list[list[str]]:
     def figure(store: str, name: str) -> str:
         return without_brackets(versus.rows()[store][name])
 
-    latencies = [
-        f"{figure(store, 'median write')}, {figure(store, 'p99')}{stores.steal(versus, store)}" for store in COMPARED
-    ]
-    return [[f"writes/s on {disk}", *(figure(store, "writes/s") for store in COMPARED)], ["median, p99", *latencies]]
+    def latencies(store: str) -> str:
+        # A report leaves out a percentile for which a store had too few calls.
+        times = figure(store, "median write"), figure(store, "p99"), versus.figures(store).get("write p99.9")
+        return ", ".join(f"{1000 * number(time):g}" if time else "–" for time in times) + stores.steal(versus, store)
+
+    rates = [f"writes/s on {disk}", *(figure(store, "writes/s") for store in COMPARED)]
+    return [rates, ["median, p99, p99.9 in ms", *map(latencies, COMPARED)]]
 
 
 def headline(reports: Mapping[str, Report]) -> str:
@@ -29,6 +32,6 @@ def headline(reports: Mapping[str, Report]) -> str:
     rows = [
         *disk_rows("emulated cloud volumes", volumes),
         *disk_rows("one fast disk", reports["versus"]),
-        ["a failover keeps acknowledged writes", "yes", "not if a lagging replica is promoted", "yes"],
+        ["a failover keeps acknowledged writes", "yes", *["if the right replica is promoted"] * 2, "yes"],
     ]
     return markdown.table(heads, rows)
