@@ -11,6 +11,8 @@ use std::ptr;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use futures_lite::future;
+
 use crate::cluster::changes::Changes;
 use crate::cluster::deadline::{Deadline, within};
 use crate::model::error::Error;
@@ -84,7 +86,7 @@ impl InFlight {
     pub(crate) fn enter(&self, timeout: Duration) -> Result<OpenCall<'_>, Error> {
         let mut deadline = Deadline::after(timeout);
         let mut state = lock(&self.state);
-        if state.is_closed && (state.has_given_up || !ptr::eq(POLLED_CLIENT.get(), self)) {
+        if self.refuses_calls(&state) {
             return Err(Error::Closed);
         }
         // A running maximum is enough to bound `drain`, and costs less than a set of all deadlines.
@@ -94,6 +96,22 @@ impl InFlight {
         state.open_calls += 1;
         deadline.is_bulk = state.is_bulk;
         Ok(OpenCall { calls: self, deadline })
+    }
+
+    fn refuses_calls(&self, state: &CallsState) -> bool {
+        state.is_closed && (state.has_given_up || !ptr::eq(POLLED_CLIENT.get(), self))
+    }
+
+    /// Runs a call that closing the client does not wait for, unless an operation makes it.
+    pub(crate) async fn unless_closed<T>(
+        &self,
+        call: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let closed = async {
+            self.wait_until(|state| self.refuses_calls(state)).await;
+            Err(Error::Closed)
+        };
+        future::or(call, closed).await
     }
 
     /// Runs an operation, even if the client is being closed. It counts as an open call whose deadline is `timeout`

@@ -11,7 +11,7 @@ use crate::fake::{nobody, value};
 use crate::shards::{builder, connect};
 use futures_lite::future::{block_on, poll_once, zip};
 use quorate_client::internal::join_all;
-use quorate_client::{Client, Error, Lookup};
+use quorate_client::{Client, Error, Lookup, starting_with};
 
 #[test]
 fn a_dropped_driver_ends_its_calls() {
@@ -79,6 +79,16 @@ fn closing_does_not_wait_for_deadlines_of_calls_that_have_ended() {
     assert!(sim.run(poll_once(forgotten.as_mut())).is_none());
     sim.run(client.close());
     assert!(sim.run(forgotten).is_err());
+}
+
+#[test]
+fn closing_ends_a_watch_that_finds_no_server() {
+    let sim = Simulation::start();
+    let server = sim.busy();
+    let client = client([server.address()]).with_deadline(Duration::from_secs(3600));
+    let mut events = client.watch(starting_with("a"));
+    let (begun, ()) = sim.run(zip(events.begin(), client.close()));
+    assert_eq!(begun, Err(Error::Closed));
 }
 
 #[test]

@@ -325,10 +325,12 @@ impl WatchState {
     async fn begin(&mut self, stuck: Option<usize>) -> Result<(), Error> {
         let Subject { client, range, is_right, .. } = &*self.subject;
         is_right.clone()?;
-        let (shared, open_call) = (&self.shared, client.handle.shared.calls.enter(client.deadline)?);
+        let (shared, calls) = (&self.shared, &client.handle.shared.calls);
+        let open_call = calls.enter(client.deadline)?;
         let call = Call::new(shared, open_call.deadline, Policy::Harmless(self.target));
-        let begun =
-            call.watch(range.borrowed(), self.position.get(), self.owned.as_ref(), self.detail, stuck).await;
+        let watch =
+            call.watch(range.borrowed(), self.position.get(), self.owned.as_ref(), self.detail, stuck);
+        let begun = calls.unless_closed(watch).await;
         drop(open_call);
         trace::call_ended(shared, self.target, begun.as_ref().err());
         let (parts, first) = begun?;
