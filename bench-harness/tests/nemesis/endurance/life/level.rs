@@ -1,5 +1,5 @@
-//! Memory, open files, threads and disk use are level in old age. Their peak in the last quarter of a run may be only
-//! a little above that in the quarter before, in which the oldest processes have warmed up.
+//! Memory, open files, threads and disk use are level in old age. A leak raises both the lowest and the highest amount
+//! from the third quarter of a run to the last. Either alone also rises by chance, with the members and their roles.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +21,7 @@ const GROWTH_PERCENT_MAX: u64 = 10;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Resource {
     unit: &'static str,
-    /// How much the peak may differ with the number of members, and with what happens at the same time.
+    /// How much an amount may differ with the number of members, and with what happens at the same time.
     noise: u64,
 }
 
@@ -35,13 +35,13 @@ pub(super) struct Level {
     began: Instant,
     time: Duration,
     measured_at: Instant,
-    /// The peak in each quarter.
-    peaks: BTreeMap<(&'static str, Resource), [u64; 4]>,
+    /// The lowest and the highest amount in each quarter.
+    ranges: BTreeMap<(&'static str, Resource), [Option<(u64, u64)>; 4]>,
 }
 
 impl Level {
     pub(super) fn new(time: Duration) -> Self {
-        Self { began: Instant::now(), time, measured_at: Instant::now(), peaks: BTreeMap::new() }
+        Self { began: Instant::now(), time, measured_at: Instant::now(), ranges: BTreeMap::new() }
     }
 
     pub(super) fn maybe_measure<'a>(
@@ -76,14 +76,22 @@ impl Level {
     fn note(&mut self, holder: &'static str, resource: Resource, amount: u64) {
         let quarter =
             (4 * self.began.elapsed().as_secs()).checked_div(self.time.as_secs()).unwrap_or(3).min(3);
-        let peak = &mut self.peaks.entry((holder, resource)).or_default()[quarter as usize];
-        *peak = amount.max(*peak);
+        let range = &mut self.ranges.entry((holder, resource)).or_default()[quarter as usize];
+        *range = Some(
+            range.map_or((amount, amount), |(lowest, highest)| (lowest.min(amount), highest.max(amount))),
+        );
     }
 
     pub(super) fn judge(&self, journal: &Journal) {
-        for ((holder, resource), [.., before, last]) in &self.peaks {
-            if self.time >= TIME_MIN && *last > before + before * GROWTH_PERCENT_MAX / 100 + resource.noise {
-                let text = format!("{holder}: from {before} to {last} {}", resource.unit);
+        for ((holder, resource), [.., before, last]) in &self.ranges {
+            let rises =
+                |before: u64, last: u64| last > before + before * GROWTH_PERCENT_MAX / 100 + resource.noise;
+            if let (Some(before), Some(last)) = (before, last)
+                && self.time >= TIME_MIN
+                && rises(before.0, last.0)
+                && rises(before.1, last.1)
+            {
+                let text = format!("{holder}: from {} to {} {}", before.1, last.1, resource.unit);
                 journal.violation(Violation::Growth, text);
             }
         }
@@ -92,22 +100,23 @@ impl Level {
 
 impl fmt::Display for Level {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.peaks.iter().try_for_each(|((holder, resource), peaks)| {
-            let peaks = if self.time.is_zero() { &peaks[3..] } else { peaks };
-            writeln!(f, "    peaks of {holder}: {peaks:?} {}", resource.unit)
+        self.ranges.iter().try_for_each(|((holder, resource), ranges)| {
+            let ranges = ranges.iter().flatten().map(|(lowest, highest)| format!("{lowest} to {highest}"));
+            writeln!(f, "    {holder}: {} {}", Vec::from_iter(ranges).join(", "), resource.unit)
         })
     }
 }
 
 #[test]
 fn only_growth_in_the_last_quarter_of_a_long_run_is_a_violation() {
-    let violations = |time, peaks| {
+    let violations = |time, last| {
         let (mut level, journal) = (Level::new(time), Journal::new());
-        level.peaks.insert(("a node", MEMORY), peaks);
+        level.ranges.insert(("a node", MEMORY), [(1, 2), (10, 20), (30, 40), last].map(Some));
         level.judge(&journal);
         journal.violations()
     };
-    assert_eq!(violations(TIME_MIN, [10, 20, 40, 48]), "");
-    assert_eq!(violations(TIME_MIN / 2, [40, 40, 40, 49]), "");
-    assert!(violations(TIME_MIN, [40, 40, 40, 49]).contains("a node: from 40 to 49 MiB resident"));
+    assert!(violations(TIME_MIN, (38, 49)).contains("a node: from 40 to 49 MiB resident"));
+    for (time, last) in [(TIME_MIN, (37, 49)), (TIME_MIN, (38, 48)), (TIME_MIN / 2, (38, 49))] {
+        assert_eq!(violations(time, last), "");
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -18,7 +19,7 @@ use crate::endurance::programs::{Process, Programs};
 use crate::support::signal;
 
 /// Backups come and go many times in a run, and reach back further than any procedure takes.
-const SCHEDULE: [&str; 3] = ["--every=2m", "--keep=3", "--follow"];
+const SCHEDULE: [&str; 3] = ["--every=2m", "--keep=4", "--follow"];
 
 /// The manual promises 9 s for a node, and 5 s for the proxy.
 const STOP_TIME_MAX: Duration = Duration::from_secs(30);
@@ -203,6 +204,10 @@ pub(super) fn stop(mut process: Process) -> Result<()> {
         thread::sleep(POLL);
     }
     let exit = process.child.wait()?;
-    ensure!(exit.code().is_none_or(|code| code == 0), "a stop has ended with {exit}: {}", process.printed());
+    ensure!(
+        exit.success() || exit.signal() == Some(Signal::TERM.as_raw()),
+        "a stop has ended with {exit}: {}",
+        process.printed()
+    );
     Ok(())
 }

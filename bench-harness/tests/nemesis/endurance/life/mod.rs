@@ -2,8 +2,9 @@
 //!
 //! Other tests try a procedure on a new cluster. This one looks for faults that need a past. The cluster begins as
 //! one node with TLS, users and scheduled backups. A seed orders the [`procedures`], and their effects add up. The
-//! operator of the [`site`] does only what the manual of the installed release says, so the settings file of each
-//! [`machine`] ages as a user's would. No call may fail, and the applications' models judge every answer.
+//! operator of the [`site`] follows the manual of the installed release, and at most puts off an update of the settings.
+//! So the settings file of each [`machine`] ages as a user's would.
+//! No call may fail, and the applications' models judge every answer.
 //!
 //! ```sh
 //! QUORATE_ENDURANCE_SEED=7 cargo test --workspace --test nemesis life:: -- --include-ignored --nocapture
@@ -15,8 +16,9 @@
 //!
 //! # Omissions
 //!
-//! There are no learners, standbys or regions, the CA stays the same, and no two things go wrong at once. The embedded
-//! node runs in the process of the test, so it is never killed.
+//! There are no learners, standbys or regions, and no two things go wrong at once. The CA stays the same, so old
+//! certificates would still work. The applications pause during an undo. The embedded node runs in the process of the
+//! test, so it is never killed.
 
 mod level;
 mod machine;
@@ -53,7 +55,7 @@ fn a_cluster_lives_through_the_manual() {
     let failed = failing(first..first + seeds.unwrap_or(1), RUNS_AT_ONCE, |seed| {
         passes(LIFE.lasting(*seed, time), &programs, is_sample)
     });
-    assert!(failed.is_empty(), "repeat the runs that have failed with QUORATE_ENDURANCE_SEED: {failed:?}");
+    assert!(failed.is_empty(), "these seeds have failed: {failed:?}; keep the other variables to repeat one");
 }
 
 /// Makes one run, and prints its summary.
@@ -78,7 +80,9 @@ fn passes(plan: Plan, programs: &Programs, is_sample: bool) -> bool {
             journal.violation(Violation::Progress, format!("{error:#}"));
         }
         // Without nodes, the applications would only add failed calls.
-        let _ = life.running.take().map(Running::stop);
+        if let Some(Err(error)) = life.running.take().map(Running::stop) {
+            journal.violation(Violation::Progress, format!("an application has ended: {error:#}"));
+        }
         life.site.level.judge(&journal);
         life.site.level.to_string()
     });

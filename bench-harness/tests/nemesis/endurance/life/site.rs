@@ -31,6 +31,9 @@ const PATIENCE: Duration = Duration::from_secs(120);
 pub(super) const POLL: Duration = Duration::from_millis(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(400);
 
+/// Running clients learn of a new address within this time.
+const DISCOVERY: Duration = Duration::from_secs(60);
+
 /// A cluster without shards counts as this one.
 pub(super) const FIRST_SHARD: ShardId = 1;
 
@@ -44,7 +47,7 @@ pub(super) struct Site {
     pub(super) directory: PathBuf,
     /// The package on all machines. A running process may still be of the one before.
     pub(super) installed: Programs,
-    /// Whether the operator has the manual of the previous release.
+    /// Whether the operator has the manual of 0.1.7.
     pub(super) is_old: bool,
     pub(super) machines: BTreeMap<Member, Machine>,
     /// The machines of a removed shard, with the time at which they are stopped.
@@ -130,9 +133,19 @@ impl Site {
         self.machine(member).start_node(&programs)
     }
 
+    /// Like `systemctl`, this returns when there is a backup.
     pub(super) fn start_schedule(&mut self, member: Member) -> Result<()> {
         let programs = self.installed.clone();
-        self.machine(member).start_schedule(&programs)
+        self.machine(member).start_schedule(&programs)?;
+        let check = format!("quorate-server check {}", self.machine(member).path("backups"));
+        self.repeat_until(&check, |printed| printed.contains("nothing is wrong"))
+    }
+
+    /// How long it takes until all clients know another member of this one's shard.
+    pub(super) fn time_to_discovery(&self, member: Member) -> Duration {
+        let others = self.members(member.shard).into_iter().filter(|other| *other != member);
+        let oldest = others.map(|other| self.machines[&other].placed_at.elapsed()).max();
+        DISCOVERY.saturating_sub(oldest.unwrap_or_default())
     }
 
     pub(super) fn shards(&self) -> Vec<ShardId> {
@@ -265,5 +278,5 @@ impl Site {
 
 fn is_old(programs: &Programs) -> Result<bool> {
     let version = text(&programs.command("quorate-server").arg("--version").output()?.stdout);
-    Ok(version.split_whitespace().nth(1) != Some(env!("CARGO_PKG_VERSION")))
+    Ok(version.split_whitespace().nth(1) == Some("0.1.7"))
 }

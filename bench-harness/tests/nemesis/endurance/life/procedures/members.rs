@@ -1,6 +1,6 @@
 //! docs/changing-a-cluster.md, and the replacement of a machine.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result};
 use quorate_protocol::shard::ShardId;
@@ -15,9 +15,7 @@ const MEMBERS_MAX: u8 = 5;
 /// There are few numbers to choose from, so those of removed nodes return.
 const ID_MAX: u8 = 7;
 
-/// Running clients learn of a new address within this time.
-const DISCOVERY: Duration = Duration::from_secs(60);
-
+/// A shard that has enough members loses one instead.
 pub(super) fn grow(life: &mut Life<'_, '_>) -> Result<()> {
     let shard = life.any_shard();
     match size(&life.site, shard) {
@@ -45,7 +43,7 @@ pub(super) fn change_quorum(life: &mut Life<'_, '_>) -> Result<()> {
 pub(super) fn move_node(life: &mut Life<'_, '_>) -> Result<()> {
     let member = life.any_victim()?;
     let site = &mut life.site;
-    wait_for_clients(site, member)?;
+    site.pass(site.time_to_discovery(member))?;
     let (old, address, peer_address) = (replica(site, member), site.new_address()?, site.new_address()?);
     let machine = site.machine(member);
     machine.stop_node()?;
@@ -63,11 +61,12 @@ pub(super) fn move_node(life: &mut Life<'_, '_>) -> Result<()> {
 
 pub(super) fn replace_machine(life: &mut Life<'_, '_>) -> Result<()> {
     let member = life.any_victim()?;
-    wait_for_clients(&mut life.site, member)?;
+    life.site.pass(life.site.time_to_discovery(member))?;
     let dead = life.site.machines.remove(&member).context("the member has no machine")?;
     let is_embedded = dead.is_embedded;
     dead.destroy();
-    join(life, member, is_embedded)?;
+    let contact = life.rng.choice(life.site.servers(Some(member.shard))).context("no member runs")?;
+    start_with_join(&mut life.site, member, &contact, is_embedded)?;
     life.site.quorate(member.shard, &format!("members replace {}", replica(&life.site, member)))?;
     life.site.start_schedule(member)?;
     after_change(life, member.shard)
@@ -114,13 +113,13 @@ fn add(life: &mut Life<'_, '_>, shard: ShardId, count: u8) -> Result<()> {
         Vec::from_iter((1..=ID_MAX).map(|id| Member { shard, id }).filter(|new| !old.contains(new)));
     life.rng.shuffle(&mut new);
     new.truncate(count.into());
-    let (servers, mut replicas) = (life.site.line(shard, "members add"), Vec::new());
+    let (line, mut replicas) = (life.site.line(shard, "members add"), Vec::new());
     let contact = life.site.machine(old[life.rng.usize(..old.len())]).address.clone();
     for member in &new {
         start_with_join(&mut life.site, *member, &contact, false)?;
         replicas.push(replica(&life.site, *member));
     }
-    life.site.run(&format!("{servers} {}", replicas.join(" ")))?;
+    life.site.run(&format!("{line} {}", replicas.join(" ")))?;
     new.into_iter().try_for_each(|member| life.site.start_schedule(member))?;
     follow_members(&mut life.site, shard, old.len() as u8)?;
     after_change(life, shard)
@@ -136,13 +135,14 @@ fn remove(life: &mut Life<'_, '_>, shard: ShardId) -> Result<()> {
         add(life, shard, 1)?;
     }
     let member = life.rng.choice(removable(&life.site)).context("no member can be removed")?;
-    wait_for_clients(&mut life.site, member)?;
+    life.site.pass(life.site.time_to_discovery(member))?;
     let (size, mut options) = (size(&life.site, shard), String::new());
     if life.site.quorums[&shard] == size {
         if life.site.is_old {
             set_quorum(life, shard, majority(size - 1))?;
+        } else {
+            options = format!("--quorum {}", majority(size - 1));
         }
-        options.extend((!life.site.is_old).then(|| format!("--quorum {}", majority(size - 1))));
         life.site.quorums.insert(shard, majority(size - 1));
     }
     life.site.quorate(shard, &format!("members remove {} {options}", member.id))?;
@@ -153,15 +153,7 @@ fn remove(life: &mut Life<'_, '_>, shard: ShardId) -> Result<()> {
     after_change(life, shard)
 }
 
-/// Waits until the clients know another address of the shard than the one that is about to go.
-fn wait_for_clients(site: &mut Site, leaving: Member) -> Result<()> {
-    let others = site.members(leaving.shard).into_iter().filter(|member| *member != leaving);
-    let oldest =
-        others.map(|member| site.machines[&member].placed_at).min().context("no member would stay")?;
-    site.pass(DISCOVERY.saturating_sub(oldest.elapsed()))
-}
-
-/// A quorum that was the majority stays the majority. In the previous release, the operator sees to that.
+/// A quorum that was the majority stays the majority. In 0.1.7, the operator sees to that.
 fn follow_members(site: &mut Site, shard: ShardId, size_before: u8) -> Result<()> {
     if site.quorums[&shard] == majority(size_before) {
         let quorum = majority(size(site, shard));
@@ -171,11 +163,6 @@ fn follow_members(site: &mut Site, shard: ShardId, size_before: u8) -> Result<()
         }
     }
     Ok(())
-}
-
-fn join(life: &mut Life<'_, '_>, member: Member, is_embedded: bool) -> Result<()> {
-    let contact = life.rng.choice(life.site.servers(Some(member.shard))).context("no member runs")?;
-    start_with_join(&mut life.site, member, &contact, is_embedded)
 }
 
 fn start_with_join(site: &mut Site, member: Member, contact: &str, is_embedded: bool) -> Result<()> {

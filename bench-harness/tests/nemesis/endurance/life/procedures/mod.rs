@@ -1,5 +1,5 @@
 //! The procedures of the manual, and their order. Each makes the cluster that it needs out of the one that it finds,
-//! and ends with one that is well. Where the manual of the previous release differs, `Site::is_old` chooses its steps.
+//! and ends with one that is well. Where the manual of 0.1.7 differs, `Site::is_old` chooses its steps.
 
 mod access;
 mod backups;
@@ -75,24 +75,29 @@ pub(super) fn live(life: &mut Life<'_, '_>, is_sample: bool) -> Result<()> {
     loop {
         let mut round = ALL;
         order.shuffle(&mut round);
+        if life.site.installed.directory != life.programs.directory {
+            // The procedures that need the upgrade come right after it.
+            let upgrade = round.iter().position(|procedure| procedure.name == UPGRADE.name).unwrap_or(0);
+            round[..=upgrade].rotate_right(1);
+            round[..=upgrade].sort_by_key(|procedure| procedure.time != Time::Always);
+        }
         for procedure in if is_sample { &SAMPLE[..] } else { &round } {
             if !time.is_zero() && began.elapsed() > time {
                 break;
             }
             if !time.is_zero() && began.elapsed() > time / 2 && life.site.veteran.is_none() {
+                backups::delete_leftovers(&mut life.site);
                 life.site.veteran = Some(nodes::choose_veteran(life)?);
             }
             if procedure.time == Time::AfterUpgradeInYouth && life.site.veteran.is_some() {
                 continue;
             }
-            let is_upgraded = life.site.installed.directory == life.programs.directory;
-            if procedure.time != Time::Always && procedure.name != UPGRADE.name && !is_upgraded {
-                UPGRADE.follow(life)?;
-            }
             procedure.follow(life)?;
             life.site.pass(CALM_MAX.min(time / 100).mul_f64(order.f64()))?;
         }
         if began.elapsed() > time {
+            let journal = life.journal;
+            life.site.wait_until("all kinds of work are done", |_| Ok(is_sample || journal.is_complete()))?;
             return life.stop_applications();
         }
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 
 use super::super::Life;
-use super::super::site::{FIRST_SHARD, Member};
+use super::super::site::{FIRST_SHARD, Member, Site};
 use super::{access, members};
 
 pub(super) fn deploy(life: &mut Life<'_, '_>) -> Result<()> {
@@ -71,31 +71,46 @@ pub(super) fn embed(life: &mut Life<'_, '_>) -> Result<()> {
 }
 
 pub(super) fn crash(life: &mut Life<'_, '_>) -> Result<()> {
-    let (member, began) = (life.any_victim()?, Instant::now());
+    let (member, time) = (life.any_victim()?, Duration::from_secs(life.rng.u64(..10)));
+    kill_during(life, member, |site| {
+        site.pass(time)?;
+        site.start_node(member)?;
+        site.quorate(member.shard, "wait").map(drop)
+    })
+}
+
+/// Clients that know no other node yet may lose their locks meanwhile.
+fn kill_during(
+    life: &mut Life<'_, '_>,
+    member: Member,
+    repair: impl FnOnce(&mut Site) -> Result<()>,
+) -> Result<()> {
+    let (began, is_needed) = (Instant::now(), !life.site.time_to_discovery(member).is_zero());
     life.site.machine(member).kill_node();
-    life.site.pass(Duration::from_secs(life.rng.u64(..10)))?;
-    life.journal.cause(began);
-    life.site.start_node(member)
+    repair(&mut life.site)?;
+    if is_needed {
+        life.journal.cause(began);
+    }
+    Ok(())
 }
 
 pub(super) fn replace_disk(life: &mut Life<'_, '_>) -> Result<()> {
     let member = life.any_victim()?;
-    let site = &mut life.site;
-    if site.is_old {
-        members::update_settings(site, member.shard)?;
+    if life.site.is_old {
+        members::update_settings(&mut life.site, member.shard)?;
     }
-    let machine = site.machine(member);
-    machine.kill_node();
-    machine.stop_schedule()?;
-    fs::remove_dir_all(machine.path("data"))?;
-    site.start_node(member)?;
-    site.repeat_until(&site.line(member.shard, "status"), |printed| printed.contains("not admitted"))?;
-    site.quorate(member.shard, &format!("admit {}", member.id))?;
-    site.quorate(member.shard, "wait")?;
-    site.start_schedule(member)
+    kill_during(life, member, |site| {
+        site.machine(member).stop_schedule()?;
+        fs::remove_dir_all(site.machine(member).path("data"))?;
+        site.start_node(member)?;
+        site.repeat_until(&site.line(member.shard, "status"), |printed| printed.contains("not admitted"))?;
+        site.quorate(member.shard, &format!("admit {}", member.id))?;
+        site.quorate(member.shard, "wait")?;
+        site.start_schedule(member)
+    })
 }
 
-/// A server of the shard that is never removed.
+/// It is of the first shard, as the others are removed again.
 pub(super) fn choose_veteran(life: &mut Life<'_, '_>) -> Result<Member> {
     members::make_resilient(life, FIRST_SHARD)?;
     let mut members = life.site.members(FIRST_SHARD).into_iter();

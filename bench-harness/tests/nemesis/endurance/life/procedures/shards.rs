@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use quorate_protocol::shard::ShardId;
 use serde_json::json;
 
@@ -63,10 +63,13 @@ fn move_slots(life: &mut Life<'_, '_>, arguments: &str) -> Result<()> {
     let site = &mut life.site;
     let mut first_try = site.spawn(&site.line(FIRST_SHARD, arguments))?;
     site.pass(Duration::from_millis(life.rng.u64(..500)))?;
-    if first_try.child.try_wait()?.is_some_and(|exit| exit.success()) {
+    if let Some(exit) = first_try.child.try_wait()? {
+        ensure!(exit.success(), "`{arguments}` has failed: {}", first_try.printed());
         return Ok(());
     }
+    site.note(&format!("{}[killed]", first_try.printed()))?;
     drop(first_try);
+    life.journal.count("seen", "interrupted move");
     site.pass(Duration::from_secs(life.rng.u64(..12)))?;
     site.quorate(FIRST_SHARD, arguments).map(drop)
 }
