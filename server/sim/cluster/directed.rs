@@ -8,12 +8,13 @@ use quorate_protocol::Quorums;
 
 use super::oracle::value_of;
 use super::plan::Workload;
+use super::requests::Question;
 use super::{Cluster, cluster};
-use crate::sim::world::network::network;
+use crate::sim::world::network::{Host, network};
 use crate::sim::world::plan::Plan;
 use crate::sim::world::runtime::ClientMachine;
 use crate::sim::world::seed::{self, MILLISECOND, Moment, SECOND, now};
-use crate::sim::world::tasks::{sleep, spawn};
+use crate::sim::world::tasks::{sleep, spawn, within};
 
 fn two_of_three() -> Plan {
     Plan::new(vec![Quorums::new(3, 2).unwrap()])
@@ -47,6 +48,61 @@ fn a_removed_node_that_still_runs_does_not_hide_that_a_watch_has_lost_its_histor
         let error = client.watch(..).after(token).begin().await.unwrap_err();
         assert_eq!(error.reason(), Reason::HistoryLost);
     });
+}
+
+fn serves_watch(cluster: &mut Cluster, host: Host) -> bool {
+    let watches = cluster
+        .asked
+        .iter()
+        .filter(|(_, asked)| matches!(Question::parse(&asked.message), Question::Watch(..)));
+    let clients: Vec<_> = watches.map(|((client, _), _)| *client).collect();
+    clients.into_iter().any(|client| cluster.machine_of_client(host, client).is_some())
+}
+
+#[test]
+fn a_watch_leaves_a_node_that_does_not_know_that_it_was_removed() {
+    for begins_before_removal in [true, false] {
+        play(two_of_three(), async move {
+            let operator = cluster(|cluster| cluster.client(1)).connect().unwrap();
+            let token = operator.set("key", "0").await.unwrap().token();
+            let follower = cluster(|cluster| (cluster.leader().unwrap() + 1) % 3);
+            let node = cluster(|cluster| cluster.machines[follower].id);
+            let watch_at_follower = async || {
+                let address = |further: usize| {
+                    cluster(|cluster| cluster.machines[(follower + further) % 3].client_address())
+                };
+                let client = Client::builder().servers((0..3).map(|further| address(further).to_string()));
+                let mut watch = client.connect().unwrap().watch(..).after(token);
+                watch.begin().await.unwrap();
+                assert!(cluster(|cluster| serves_watch(cluster, follower)));
+                watch
+            };
+            sleep(SECOND).await;
+            let early = if begins_before_removal { Some(watch_at_follower().await) } else { None };
+
+            let links = cluster(|cluster| cluster.links_across(&[follower]));
+            network(|network| network.cut(&links));
+            operator.configure(ConfigurationChange::Remove { node }).await.unwrap();
+            operator.set("key", "1").await.unwrap();
+            let mut watch = match early {
+                Some(watch) => watch,
+                None => {
+                    sleep(5 * SECOND).await;
+                    watch_at_follower().await
+                }
+            };
+
+            let change = within(3 * SECOND, watch.next()).await.expect("the watch moves").unwrap().unwrap();
+            assert_eq!(change.value.unwrap(), "1".as_bytes());
+            cluster(|cluster| {
+                let machine = &cluster.machines[follower];
+                assert!(
+                    machine.replica().unwrap().members().has(machine.member()),
+                    "it knows of its removal"
+                );
+            });
+        });
+    }
 }
 
 #[test]
