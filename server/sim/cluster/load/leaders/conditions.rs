@@ -12,7 +12,7 @@ pub(super) const RECOVERY_MAX: Moment = 10 * SECOND;
 
 /// The same if no quick change of the leader is promised. After several faults, a slow node may win an election, and
 /// has to step down in its turn. A leader that loses packets commits in time now and then, and so may stay.
-const SLOW_RECOVERY_MAX: Moment = 60 * SECOND;
+pub(super) const SLOW_RECOVERY_MAX: Moment = 60 * SECOND;
 
 /// A write may wait for two syncs, which must leave it plenty of time.
 const QUICK_SYNC: Moment = TIMEOUT / 8;
@@ -107,12 +107,16 @@ impl<'a> Conditions<'a> {
         self.of[one].cut_from.contains(&other) || self.of[other].cut_from.contains(&one)
     }
 
+    pub(super) fn is_lossy(&self, node: Host) -> bool {
+        self.of[node].loss_percent > 0
+    }
+
     /// The time after which writes must succeed; none if no node could be elected and commit in time.
     pub(super) fn bound(&self, leader: Option<Host>) -> Option<Moment> {
         // A lossy leader gets most of the load through, and a successor must carry 2.5 times that (R44).
         let are_several = self.plan.has_several_faults();
         let mut leaders = (0..self.plan.m).filter(|node| are_several || leader == Some(*node));
-        let has_lossy_leader = leaders.any(|node| self.of[node].loss_percent > 0);
+        let has_lossy_leader = leaders.any(|node| self.is_lossy(node));
         if self.plan.headroom < 3 && has_lossy_leader {
             return None;
         }

@@ -3,7 +3,8 @@
 //! - If some node could be elected and commit in time, all writes succeed that begin 10 s after the fault. If that
 //!   node needs a slow link or the vote of a slow disk, the time for these is added. After several faults, the bound is
 //!   60 s, and only the nodes without a fault count.
-//! - If the leader loses packets, writes must succeed after 60 s, whoever leads then.
+//! - If the leader loses packets, writes must succeed after 60 s, whoever leads then. Until then, at most a quarter
+//!   of them may fail.
 //! - Equal overload changes the leader at most twice. Links that are only unequal or far never change it.
 //! - Once writes have failed for 5 s, a node reports slow writes, or a problem of a node that has a fault.
 //!
@@ -26,7 +27,7 @@ use crate::sim::world::seed::{
 };
 use crate::sim::world::tasks::sleep;
 use crate::support::mutant::Mutant;
-use conditions::{Conditions, RECOVERY_MAX};
+use conditions::{Conditions, RECOVERY_MAX, SLOW_RECOVERY_MAX};
 use plan::{Fault, Faults, Kind, Plan, WRITES_PER_SECOND};
 
 /// The leader and the reports of the nodes are looked at this often.
@@ -37,6 +38,9 @@ const CALM: Moment = 2 * TIMEOUT;
 
 /// The nodes must report a problem once writes have failed for this long.
 const UNREPORTED_MAX: Moment = 5 * SECOND;
+
+/// The share of the writes that may fail until a cluster must have recovered from a lossy leader.
+const LOSSY_FAILURES_PERCENT_MAX: u64 = 25;
 
 const RECOVERIES: &str = "recoveries with another leader";
 
@@ -142,18 +146,42 @@ impl Run<'_> {
 
     async fn recover(&mut self) {
         let began = now();
-        let bound = self.conditions.bound(cluster(|cluster| cluster.leader()));
+        let leader = cluster(|cluster| cluster.leader());
+        let bound = self.conditions.bound(leader);
         self.pass(RECOVERY_MAX + CALM).await;
         let Some(bound) = bound else { return };
+        if leader.is_some_and(|leader| self.conditions.is_lossy(leader)) {
+            self.bear_loss(began + bound).await;
+        }
         loop {
             let otherwise =
                 format!("writes fail after {:.0} s and {} changes of leader", seconds(bound), self.changes);
             self.application.check_served_since(began + bound, &otherwise);
-            if self.application.failures().iter().all(|failure| now() >= failure.began + CALM) {
+            if self.is_calm() {
                 return count_if(self.changes > 0, RECOVERIES);
             }
             self.pass(SECOND).await;
         }
+    }
+
+    /// Checks the share of the writes that fail while a lossy leader may stay, which is until `end`.
+    async fn bear_loss(&mut self, end: Moment) {
+        // Under such a leader, writes may fail again after a calm.
+        while now() < end + TIMEOUT && (self.conditions.is_lossy(self.leader) || !self.is_calm()) {
+            self.pass(SECOND).await;
+        }
+        let period = end - SLOW_RECOVERY_MAX..end;
+        let failures = self.application.failures();
+        let failed = failures.iter().filter(|failure| period.contains(&failure.began)).count() as u64;
+        let writes = WRITES_PER_SECOND * SLOW_RECOVERY_MAX / SECOND;
+        expect(
+            100 * failed <= LOSSY_FAILURES_PERCENT_MAX * writes,
+            format_args!("{failed} of {writes} writes fail after the leader has begun to lose packets"),
+        );
+    }
+
+    fn is_calm(&self) -> bool {
+        self.application.failures().iter().all(|failure| now() >= failure.began + CALM)
     }
 
     async fn keep_leader(&mut self, length: Moment, changes_max: u32) {
