@@ -8,7 +8,7 @@
 //! - Whatever the clocks show, a healed cluster has a leader, removes due keys, and reports a difference. A clock
 //!   that differs from a majority does not stay the leader's. The reports end when the clocks are set.
 
-use quorate_protocol::vitals::Rank;
+use quorate_protocol::vitals::{Rank, Vitals};
 
 use super::counts::Happened;
 use super::healing::wait;
@@ -85,14 +85,21 @@ impl Cluster {
         self.machines[host].life.as_ref().is_some_and(|life| life.process.node.clock_problem().is_some())
     }
 
+    /// What a node says of itself.
+    fn vitals(&self, host: Host) -> Option<Vitals> {
+        let machine = &self.machines[host];
+        Some(machine.replica()?.vitals_of(machine.life.as_ref()?.time(), machine.id))
+    }
+
     /// A leader that an operator has named stays until its rank gets worse.
     fn was_chosen_with_handicap(&self, host: Host) -> bool {
-        let machine = &self.machines[host];
-        let vitals = machine
-            .replica()
-            .zip(machine.life.as_ref())
-            .map(|(replica, life)| replica.vitals_of(life.time(), machine.id));
-        matches!(vitals.and_then(|vitals| vitals.excuse), Some((Rank::Handicapped, _)))
+        matches!(self.vitals(host).and_then(|vitals| vitals.excuse), Some((Rank::Handicapped, _)))
+    }
+
+    /// A node that was late as a leader ranks no higher than one with a wrong clock, for 15 minutes (R44).
+    fn has_other_handicap(&self, host: Host) -> bool {
+        !self.reports_clock(host)
+            && self.vitals(host).is_some_and(|vitals| vitals.ceiling == Rank::Handicapped)
     }
 
     /// Sets a clock so that it is about this many hours ahead of the true time.
@@ -128,7 +135,9 @@ pub(super) async fn check_clocks() {
         let bound = cluster(|cluster| cluster.liveness_bound()) + 64 * SECOND;
         let has_given_way = |cluster: &Cluster| {
             let may_stay = |leader| is_of_majority(leader) || cluster.was_chosen_with_handicap(leader);
-            cluster.leader().is_some_and(may_stay) || is_set(cluster)
+            let mut successors = voters.iter().copied().filter(|host| is_of_majority(*host));
+            let is_none_better = successors.all(|host| cluster.has_other_handicap(host));
+            cluster.leader().is_some_and(|leader| may_stay(leader) || is_none_better) || is_set(cluster)
         };
         world::wait(bound, "a leader with a wrong clock does not give way", has_given_way).await;
     }
