@@ -17,6 +17,7 @@ happened!(
     Commits,
     Restarts,
     Returns,
+    LeadersThatOverslept,
     Comparisons,
     WritesWithoutRoom,
     FullMemory,

@@ -11,9 +11,9 @@
 //! - What applications do with the client library: `applications`, `steps`, `watchers` and `locks`. The rules for
 //!   its results: `calls`, `counters` and `service`.
 //! - The faults that need the oracle: `harm`, `checkpoints` and `directories` for disks that lose data, `returns` for a
-//!   leader that comes back, `repeats` for copies of requests, `departed` for clients that leave, and
-//!   `changes` of the members. `growth` adds members before the faults, and empty nodes get `outdated`
-//!   settings.
+//!   leader that comes back, `sleepers` for one that misses an election, `repeats` for copies of requests, `departed`
+//!   for clients that leave, and `changes` of the members. `growth` adds members before the faults, and empty nodes get
+//!   `outdated` settings.
 //! - `healing`: the end of the faults. `absence`, `few`: what must not cost a healed cluster its leader.
 //! - `load`: other plans, which check the service under a steady load.
 
@@ -55,6 +55,7 @@ mod requests;
 mod returns;
 mod rounds;
 mod service;
+mod sleepers;
 mod space;
 mod steps;
 mod watchers;
@@ -119,6 +120,7 @@ impl Scenario for Checks {
     /// A run never does more damage at once than its cluster survives: `harm` has the limits.
     const FAULTS: &'static [Fault<Self>] = &[
         ("leaders that return", |cluster, _| cluster.lose_leadership()),
+        ("leaders that oversleep", |cluster, _| cluster.oversleep()),
         ("logs that rot", Cluster::rot_log),
         ("votes that rot", Cluster::rot_vote),
         ("checkpoints that rot", Cluster::rot_checkpoint),

@@ -77,22 +77,55 @@ pub(super) struct StepPlan {
     pub(super) only_jumping: Option<Host>,
 }
 
-/// The faults of which rare schedules consist, and the pairs of m and n that allow these schedules.
-type Focus = (&'static [&'static str], &'static [(u8, u8)]);
+/// The faults of which rare schedules consist, the pairs of m and n that allow them, and what else they need.
+type Focus = (&'static [&'static str], &'static [(u8, u8)], fn(&mut Plan, &mut Workload));
 
-const FOCUSES: [Focus; 8] = [
-    (&["disks that others fill"], &[(1, 1), (3, 2)]),
-    (&["shuffles of disks"], &[(3, 2), (3, 2), (3, 3), (4, 3), (5, 3)]),
-    (&["leaders that return"], &[(5, 3), (5, 4)]),
-    (&["freezes", "splits"], &[(3, 2), (4, 3), (5, 3)]),
-    (&["deposals", "stalled logs"], &[(3, 2)]),
-    (&["logs that rot", "isolations"], &[(4, 3), (5, 3), (5, 4)]),
-    (&["absences that end on a thin link", "leadership transfers"], &[(3, 2), (5, 3)]),
-    (&["checkpoints that rot", "kills", "power cuts"], &[(1, 1), (3, 2)]),
+const FOCUSES: [Focus; 13] = [
+    (&["disks that others fill"], &[(1, 1), (3, 2)], as_drawn),
+    (&["shuffles of disks"], &[(3, 2), (3, 2), (3, 3), (4, 3), (5, 3)], as_drawn),
+    (&["shuffles of disks"], &[(3, 2)], with_tolerated_stalls),
+    (&["leaders that return"], &[(5, 3), (5, 4)], as_drawn),
+    (&["leaders that oversleep"], &[(3, 2), (5, 3), (5, 3)], as_drawn),
+    (&["freezes", "splits"], &[(3, 2), (4, 3), (5, 3)], as_drawn),
+    (&["deposals", "stalled logs"], &[(3, 2)], as_drawn),
+    (&["stalled logs", "slow disks"], &[(3, 2), (5, 3)], with_short_queue),
+    (&["logs that rot", "isolations"], &[(4, 3), (5, 3), (5, 4)], as_drawn),
+    (&["logs that rot"], &[(2, 2), (3, 3)], with_slow_votes),
+    (&["absences that end on a thin link", "leadership transfers"], &[(3, 2), (5, 3)], as_drawn),
+    (&["checkpoints that rot", "kills", "power cuts"], &[(1, 1), (3, 2)], as_drawn),
+    (&["checkpoints that rot", "kills", "power cuts"], &[(1, 1), (3, 2)], with_frequent_checkpoints),
 ];
 
+fn as_drawn(_: &mut Plan, _: &mut Workload) {}
+
+/// A shuffle stalls disks for up to a second. Their nodes must neither report that, nor stop for it.
+fn with_tolerated_stalls(plan: &mut Plan, _: &mut Workload) {
+    plan.fault_pause = 500 * MILLISECOND;
+    plan.settings.disk_stall = Duration::from_secs(2);
+    plan.settings.disk_timeout = 3 * plan.settings.disk_stall;
+}
+
+/// A node has two checkpoints, and the next one is due before the next crash.
+fn with_frequent_checkpoints(plan: &mut Plan, workload: &mut Workload) {
+    plan.fault_pause = 500 * MILLISECOND;
+    plan.settings.checkpoint_interval_bytes = 2 << 10;
+    workload.clients.value_bytes_max = one_of(&[300, 2000]);
+}
+
+/// A few writes reach the limit of pending entries, so followers outrun a leader's disk before that leader gives way.
+fn with_short_queue(plan: &mut Plan, workload: &mut Workload) {
+    plan.settings.uncommitted_bytes_max = 4 << 10;
+    workload.clients.value_bytes_max = 2000;
+}
+
+/// Storing a term takes twice the longest election timeout. A node with a damaged log raises the term with each of its
+/// questions, so it must wait longer for the answers.
+fn with_slow_votes(plan: &mut Plan, _: &mut Workload) {
+    plan.disk.hard_state_sync = 600 * MILLISECOND;
+}
+
 pub(super) fn draw() -> (Plan, Workload, Vec<Fault<Checks>>) {
-    if one_in(4) {
+    if one_in(3) {
         return draw_focused(one_of(&FOCUSES));
     }
     let (m, n) = one_of(&PAIRS);
@@ -120,7 +153,7 @@ pub(super) fn draw() -> (Plan, Workload, Vec<Fault<Checks>>) {
 }
 
 /// Leaves out what would end most of these schedules early.
-fn draw_focused((names, pairs): Focus) -> (Plan, Workload, Vec<Fault<Checks>>) {
+fn draw_focused((names, pairs, adjust): Focus) -> (Plan, Workload, Vec<Fault<Checks>>) {
     let (m, n) = one_of(pairs);
     let mut plan = draw_world(Quorums::new(m, n).unwrap());
     plan.leadership = Leadership::Elected;
@@ -128,6 +161,7 @@ fn draw_focused((names, pairs): Focus) -> (Plan, Workload, Vec<Fault<Checks>>) {
     plan.disk = DiskPlan { hard_state_sync: 0, slow_in_1000: 0, ..plan.disk };
     let mut workload = Workload { changes: None, ..Workload::draw(m.into()) };
     workload.clients = ClientPlan { pause: 20 * MILLISECOND, writes_in_100: 70, ..workload.clients };
+    adjust(&mut plan, &mut workload);
     (plan, workload, faults_named(names))
 }
 
