@@ -154,3 +154,105 @@ impl<'a> Following<'a> {
         has_room
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::ArchiveState::{Content, FailingFor, WantsBackup};
+    use super::*;
+    use crate::storage::disk::RealDisk;
+    use crate::support::logged::logged;
+    use crate::tools::offline::archive::tests::Site;
+    use crate::tools::offline::scheduled_backups;
+
+    /// A node whose entries are all committed, so that no pass waits.
+    fn idle_site() -> Site {
+        let mut site = Site::new();
+        site.log.mark(5).unwrap();
+        site
+    }
+
+    fn back_up(following: &mut Following<'_>, cause: BackupCause) {
+        following.add_backup(SystemClock.now().as_secs(), cause).unwrap();
+    }
+
+    fn pass(following: &mut Following<'_>) -> ArchiveState {
+        following.pass(&Cut::default())
+    }
+
+    #[test]
+    fn a_gap_asks_for_a_backup_but_not_in_the_pause_after_an_extra_one() {
+        let site = idle_site();
+        let backups = site.backups();
+        let mut following = Following::new(&backups, &site.data, 1);
+        let never_paused = following.next_extra_backup_at;
+        assert_eq!(pass(&mut following), WantsBackup);
+        back_up(&mut following, BackupCause::Schedule);
+        assert!(following.state == State::Starting && following.next_extra_backup_at == never_paused);
+        assert_eq!(pass(&mut following), Content);
+        assert!(following.state == State::Passed(Pass::Done));
+
+        site.replace_history();
+        assert_eq!(pass(&mut following), WantsBackup);
+        following.next_extra_backup_at += Duration::from_secs(3600);
+        assert_eq!(pass(&mut following), Content);
+        let began = Instant::now();
+        back_up(&mut following, BackupCause::Gap);
+        assert!(following.next_extra_backup_at > began);
+        let kept = scheduled_backups(&RealDisk, site.path());
+        assert_eq!(kept.unwrap().len(), 2, "an extra backup does not count towards --keep");
+    }
+
+    #[test]
+    fn a_failure_counts_from_its_first_pass_and_asks_for_no_backup() {
+        let site = idle_site();
+        let backups = site.backups();
+        let mut following = Following::new(&backups, &site.data, 1);
+        back_up(&mut following, BackupCause::Schedule);
+        let (identity, hidden) = (site.data.join("identity"), site.data.join("hidden"));
+        std::fs::rename(&identity, &hidden).unwrap();
+        assert!(matches!(pass(&mut following), FailingFor(_)));
+        let first = following.state;
+        assert!(matches!(pass(&mut following), FailingFor(_)) && following.state == first);
+
+        let stop = Cut::default();
+        stop.cut();
+        assert_eq!(following.pass(&stop), Content, "a stop makes passes fail, which is no fault");
+        std::fs::rename(&hidden, &identity).unwrap();
+        assert_eq!(pass(&mut following), Content);
+    }
+
+    #[test]
+    fn without_room_for_an_extra_backup_the_archive_fails_and_does_not_look_for_room_at_each_pass() {
+        let mut site = idle_site();
+        let (backups, data) = (site.backups(), site.data.clone());
+        let mut following = Following::new(&backups, &data, 1);
+        back_up(&mut following, BackupCause::Schedule);
+        site.write(1, 3, &"v".repeat(20_000));
+        site.log.mark(8).unwrap();
+        site.leave_free(0);
+        assert!(matches!(pass(&mut following), FailingFor(_)));
+        site.leave_free(1 << 30);
+        assert!(!following.has_room_for_extra_backup());
+        site.replace_history();
+        assert!(matches!(pass(&mut following), FailingFor(_)));
+        back_up(&mut following, BackupCause::Schedule);
+        assert!(following.has_room_for_extra_backup());
+    }
+
+    #[test]
+    fn each_change_of_the_state_is_logged_once() {
+        let site = Site::new();
+        let backups = site.backups();
+        let mut following = Following::new(&backups, &site.data, 1);
+        let log = logged(|| {
+            for pass in [Pass::Done, Pass::Done, Pass::NodeIsDown, Pass::NodeIsCutOff, Pass::NodeIsCutOff] {
+                following.state = following.passed(pass);
+            }
+            (0..2).for_each(|_| following.state = following.gap("a cause"));
+            (0..2).for_each(|_| following.state = following.failing("a cause"));
+        });
+        let expected = ["being copied", "no node runs", "not up to date", "has a gap", "cannot be copied"];
+        assert_eq!(log.lines().count(), expected.len(), "{log}");
+        assert!(log.lines().zip(expected).all(|(line, words)| line.contains(words)), "{log}");
+    }
+}

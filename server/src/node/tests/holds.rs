@@ -9,6 +9,7 @@ use quorate_protocol::shard::{
 use super::sessions::{open_session, with_acks, write_in};
 use super::steps::{put, steps};
 use super::*;
+use crate::support::logged::logged;
 
 const MOVER: ClientId = 9;
 
@@ -178,18 +179,6 @@ fn the_due_keys_of_a_move_without_a_mover_do_not_keep_others_from_expiring() {
     pass(&mut world, 4);
     let store = world.machine(1).node.store();
     assert!(store.get(b"b").is_none() && store.expiring_keys() == hidden);
-}
-
-/// The lines that this thread logs during `work`.
-fn logged(work: impl FnOnce()) -> String {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    // With only one subscriber, `tracing` switches a line off for all threads if another test reaches it first.
-    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
-    tracing::subscriber::with_default(
-        tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish(),
-        work,
-    );
-    std::fs::read_to_string(file).unwrap()
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Tests of the log as a whole, on a real disk and on one that fails.
 
 mod appending;
+mod committed;
 mod covered;
 mod direct;
 mod durability;

@@ -39,4 +39,4 @@ pub(crate) use later::{Later, StateTime, has_later_entries};
 pub(crate) use spans::{Coverage, Position, Span};
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -2,6 +2,7 @@
 
 mod clock;
 mod copies;
+mod passes;
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -79,17 +80,17 @@ impl Hook for BackupDisk {
 }
 
 /// A node with five entries, of which the last is not known to be committed, and a directory for its backups.
-struct Site {
+pub(crate) struct Site {
     _directory: TempDir,
-    data: PathBuf,
-    log: Log,
+    pub(crate) data: PathBuf,
+    pub(crate) log: Log,
     clock: Cell<u64>,
     backup_disk: BackupDisk,
     disk: Arc<dyn Disk>,
 }
 
 impl Site {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let directory = node(five);
         let data = directory.path().join("data");
         let unlimited = || Arc::new(AtomicU64::new(u64::MAX));
@@ -110,12 +111,12 @@ impl Site {
         Self { _directory: directory, data, log, clock: Cell::new(START), backup_disk, disk }
     }
 
-    fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.backup_disk.directory
     }
 
     /// Appends entries 10 s later, each of which commits the one before.
-    fn write(&mut self, term: Term, count: u64, value: &str) {
+    pub(crate) fn write(&mut self, term: Term, count: u64, value: &str) {
         self.clock.update(|time| time + 10);
         for _ in 0..count {
             let index = self.log.last() + 1;
@@ -123,10 +124,27 @@ impl Site {
         }
     }
 
+    /// Replaces the node's log with one that has other entries.
+    pub(crate) fn replace_history(&self) {
+        let other = node(|log| {
+            (1..=20).for_each(|index| append(log, 1, index, "another history"));
+            log.mark(20).unwrap();
+        });
+        fs::remove_dir_all(self.data.join("log")).unwrap();
+        fs::rename(other.path().join("data/log"), self.data.join("log")).unwrap();
+    }
+
+    pub(crate) fn leave_free(&self, bytes: u64) {
+        self.backup_disk.bytes_max.store(bytes_in(self.path()) + bytes, Relaxed);
+    }
+
+    pub(crate) fn backups(&self) -> Backups {
+        Backups::open(&self.disk, &self.data, self.path(), Cut::default()).unwrap()
+    }
+
     /// Runs a new process.
     fn run<T>(&self, work: impl FnOnce(&mut Archiver<'_>) -> T) -> T {
-        let backups = Backups::open(&self.disk, &self.data, self.path(), Cut::default()).unwrap();
-        work(&mut Archiver::new(&backups, &self.data, &self.clock))
+        work(&mut Archiver::new(&self.backups(), &self.data, &self.clock))
     }
 
     fn pass(&self) -> Result<Pass, PassError> {
@@ -228,9 +246,7 @@ fn a_damaged_or_missing_file_is_named_and_what_comes_before_it_is_restored() {
 #[test]
 fn a_log_that_was_rolled_back_does_not_continue_the_archive() {
     let (site, _) = Site::with_three_files();
-    let other = node(|log| (1..=20).for_each(|index| append(log, 1, index, "another history")));
-    fs::remove_dir_all(site.data.join("log")).unwrap();
-    fs::rename(other.path().join("data/log"), site.data.join("log")).unwrap();
+    site.replace_history();
     assert!(matches!(site.pass(), Err(PassError::Gap(why)) if why.contains("entry 13 is not the one")));
 }
 
@@ -348,18 +364,16 @@ fn on_a_full_disk_the_oldest_entries_make_room_but_only_if_that_helps() {
         backup
     });
     let have_entries = || backups.clone().map(|backup| has_later_entries(&RealDisk, &backup));
-    let leave_free =
-        |site: &Site, bytes| site.backup_disk.bytes_max.store(bytes_in(site.path()) + bytes, Relaxed);
 
     site.write(1, 2, &"v".repeat(20_000));
-    leave_free(&site, 0);
+    site.leave_free(0);
     assert!(site.back_up(9, false).unwrap_err().is_disk_full());
     assert_eq!(have_entries(), [true, true], "all entries together are smaller than a backup");
     site.pass().unwrap();
     assert_eq!(have_entries(), [false, true]);
 
     site.write(1, 5, &"v".repeat(20_000));
-    leave_free(&site, 0);
+    site.leave_free(0);
     assert!(matches!(site.pass(), Err(PassError::Failed(error)) if error.is_disk_full()));
     assert_eq!(restored(&RealDisk, &backups[1], None).unwrap(), 16, "a pass leaves the newest entries");
 }
@@ -371,7 +385,7 @@ fn entries_that_have_filled_the_disk_do_not_prevent_the_next_full_backup() {
     site.write(1, 5, &"v".repeat(20_000));
     site.pass().unwrap();
     // A backup needs the 100 kB of entries, and the headers of its segments.
-    site.backup_disk.bytes_max.store(bytes_in(site.path()) + 60_000, Relaxed);
+    site.leave_free(60_000);
     let new = site.back_up(1, false).unwrap();
     assert!(!old.exists());
     assert_eq!(restored(&RealDisk, &new, None).unwrap(), 10);

@@ -214,3 +214,96 @@ fn before_jump(stretch: Stretch, place: usize, steps_back: &[StepBack]) -> Stret
         .map(|step| unseen_from.max(step.to));
     Stretch { end: jump_starts.min().unwrap_or(stretch.end), ..stretch }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A stretch of which the passes have seen only the start.
+    fn stretch(from: u64, end: u64) -> Stretch {
+        Stretch { from, end, last: 5, complete_at: from, backup: 0 }
+    }
+
+    fn backup(times: &[(u64, u64)]) -> BackupTimes {
+        let stretches = times.iter().map(|(from, end)| stretch(*from, *end)).collect();
+        BackupTimes { cluster: None, base: 5, first_lost: None, stretches, steps_back: Vec::new() }
+    }
+
+    fn times(stretches: &[Stretch]) -> Vec<(u64, u64)> {
+        stretches.iter().map(|stretch| (stretch.from, stretch.end)).collect()
+    }
+
+    /// Where a stretch ends that comes before or after a step from 5000 back to 4000.
+    fn end_beside_step(is_before: bool, (from, end): (u64, u64)) -> u64 {
+        let step = StepBack { place: 1, from: 5000, to: 4000 };
+        before_jump(stretch(from, end), usize::from(!is_before), &[step]).end
+    }
+
+    #[test]
+    fn a_pause_before_a_step_back_is_a_jump_only_if_both_cover_the_same_times_within_a_tenth() {
+        let end = |times| end_beside_step(true, times);
+        let jumps = [(3999, 4900), (3999, 5100), (3949, 5000), (4100, 5100)];
+        assert_eq!(jumps.map(end), [4000, 4000, 4000, 4101]);
+        for pause in [(3999, 4899), (3999, 5101), (4101, 5100), (4499, 5400)] {
+            assert_eq!(end(pause), pause.1);
+        }
+    }
+
+    #[test]
+    fn a_pause_after_a_step_back_is_a_jump_if_it_is_long_enough_to_undo_the_step() {
+        let end = |times| end_beside_step(false, times);
+        assert_eq!([(3999, 4900), (3999, 9000), (4499, 5400)].map(end), [4000, 4000, 4500]);
+        for pause in [(4499, 5399), (5000, 9000), (1000, 4500)] {
+            assert_eq!(end(pause), pause.1);
+        }
+    }
+
+    #[test]
+    fn times_that_a_pass_has_seen_and_pauses_or_steps_of_under_a_minute_are_no_jump() {
+        let end = |stretch, from| before_jump(stretch, 0, &[StepBack { place: 1, from, to: 4000 }]).end;
+        assert_eq!(end(stretch(3999, 4060), 4060), 4000);
+        assert_eq!(end(stretch(3999, 4059), 4060), 4059);
+        assert_eq!(end(stretch(3999, 4060), 4059), 4060);
+        assert_eq!(end(Stretch { complete_at: 4990, ..stretch(3999, 5000) }, 5000), 5000);
+    }
+
+    #[test]
+    fn a_step_within_a_later_backup_comes_after_the_pauses_before_it() {
+        let mut second = backup(&[(3990, 3999), (3999, 9000), (4000, 4010)]);
+        second.steps_back.push(StepBack { place: 2, from: 5000, to: 4000 });
+        let all = stretches(&[backup(&[(3980, 3990)]), second]);
+        assert_eq!(times(&all), [(3980, 3990), (3990, 3999), (3999, 9000), (4000, 4010)]);
+    }
+
+    #[test]
+    fn a_backup_keeps_the_times_of_its_last_pass_unless_it_has_lost_their_entries() {
+        let with_lost = |first_lost| {
+            let first = BackupTimes { first_lost, ..backup(&[(110, 125)]) };
+            times(&stretches(&[first, backup(&[(120, 122), (122, 130), (100, 105)])]))
+        };
+        for first_lost in [None, Some(7)] {
+            assert_eq!(with_lost(first_lost), [(110, 125), (125, 130), (100, 105)]);
+        }
+        assert_eq!(with_lost(Some(6)), [(110, 125), (120, 122), (122, 130), (100, 105)]);
+    }
+
+    #[test]
+    fn an_overlap_of_two_backups_is_a_step_back_if_one_pass_cannot_explain_it() {
+        let overlaps = [(1004, 1120), (1005, 1120), (1004, 1121)];
+        assert_eq!(overlaps.map(|(from, end)| is_hand_over(&stretch(from, end), 1000)), [true, false, false]);
+    }
+
+    #[test]
+    fn an_earlier_reading_is_a_step_back_only_beyond_a_correction() {
+        let after = |reading| {
+            let mut walk =
+                Walk { time: 100, earliest: 100, last: 5, stretches: Vec::new(), steps_back: Vec::new() };
+            walk.advance(reading, 90);
+            (times(&walk.stretches), walk.time, walk.steps_back.len())
+        };
+        assert_eq!(after(101), (vec![(100, 101)], 101, 0));
+        assert_eq!(after(100), (vec![], 100, 0));
+        assert_eq!(after(96), (vec![], 100, 0));
+        assert_eq!(after(95), (vec![(100, 101)], 95, 1));
+    }
+}
