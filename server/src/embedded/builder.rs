@@ -217,4 +217,28 @@ mod tests {
             assert!(message.contains(expected) && !message.contains('\n'), "{message}");
         }
     }
+
+    #[test]
+    fn the_default_quorum_is_a_majority_also_of_an_even_number_of_members() {
+        let quorum = |count: u8| {
+            let builder =
+                Node::builder(1, "data").members((1..=count).map(|id| format!("{id}=host-{id}:7501")));
+            builder.plan().unwrap().server.identity.quorums.quorum()
+        };
+        assert_eq!([0, 1, 2, 3, 4, 5, 6, 7].map(quorum), [1, 1, 2, 2, 3, 3, 4, 4]);
+    }
+
+    #[test]
+    fn members_add_up_and_may_be_given_as_the_setting_replica() {
+        let plan = three(4).setting("--replica", "4=d:7501").plan().unwrap();
+        assert_eq!((plan.server.identity.quorums.replicas(), plan.listen.as_str()), (4, "d:0"));
+    }
+
+    #[test]
+    fn each_method_sets_the_flag_of_its_name_and_only_when_it_is_called() {
+        let names = ["advertise", "http", "join", "tls", "trust-network"];
+        assert!(names.iter().all(|name| !three(1).flags.contains_key(*name)));
+        let builder = three(1).advertise("a:1").http("b:2").join("c:3").tls("/tls").trust_network();
+        assert_eq!(names.map(|name| &builder.flags[name]), ["a:1", "b:2", "c:3", "/tls", "true"]);
+    }
 }

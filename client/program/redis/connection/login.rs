@@ -144,3 +144,25 @@ fn token(name: &[u8], password: &[u8]) -> Option<String> {
         None => Some(format!("{name}.{password}")).filter(|token| name_in_token(token) == Some(name)),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_is_a_secret_or_a_whole_token_of_the_named_user() {
+        let secret = &"x".repeat(43)[..];
+        let whole = format!("shop.{secret}");
+        for (name, password, is_valid) in [
+            ("shop", secret, true),
+            ("shop", &whole, true),
+            ("default", &whole, true),
+            ("admin", &whole, false),
+            ("", secret, false),
+        ] {
+            let expected = is_valid.then(|| whole.clone());
+            assert_eq!(token(name.as_bytes(), password.as_bytes()), expected, "{name} {password}");
+        }
+        assert_eq!(token(b"shop", b"\xff"), None);
+    }
+}

@@ -62,3 +62,58 @@ impl Staleness {
         Poll::Ready(Error::Stale(None))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use smol::future::{or, poll_fn};
+
+    use super::*;
+    use crate::runtime::simulation::Simulation;
+
+    const TIMEOUT: Duration = Duration::from_secs(5);
+
+    /// The time until the next report, if that comes within `limit`.
+    fn next_report(simulation: &Simulation, staleness: &mut Staleness, limit: Duration) -> Option<Duration> {
+        let began = runtime::now();
+        let report = async {
+            poll_fn(|cx| staleness.poll_report(cx)).await;
+            Some(runtime::elapsed(began))
+        };
+        simulation.run(or(report, async {
+            Timer::after(limit).await;
+            None
+        }))
+    }
+
+    #[test]
+    fn only_a_replica_that_is_quiet_for_long_enough_restarts_the_timeout() {
+        let simulation = Simulation::start();
+        let brief = QUIET_MIN - Duration::from_millis(1);
+        for (has_replica, quiet, report) in [
+            (true, brief, TIMEOUT - brief),
+            (true, QUIET_MIN, TIMEOUT),
+            (false, QUIET_MIN, TIMEOUT - QUIET_MIN),
+        ] {
+            let mut staleness = Staleness::new(TIMEOUT);
+            staleness.note(true, true);
+            staleness.note(has_replica, false);
+            assert_eq!(staleness.quiet_since(), has_replica.then(runtime::now));
+            assert_eq!(next_report(simulation, &mut staleness, quiet), None);
+            staleness.note(true, true);
+            assert_eq!(staleness.quiet_since(), None);
+            assert_eq!(next_report(simulation, &mut staleness, 2 * TIMEOUT), Some(report));
+        }
+    }
+
+    #[test]
+    fn reports_are_at_least_a_second_apart_and_end_with_the_warnings() {
+        let simulation = Simulation::start();
+        let mut staleness = Staleness::new(Duration::from_millis(1));
+        staleness.note(true, true);
+        for _ in 0..2 {
+            assert_eq!(next_report(simulation, &mut staleness, TIMEOUT), Some(Duration::from_secs(1)));
+        }
+        staleness.note(true, false);
+        assert_eq!(next_report(simulation, &mut staleness, TIMEOUT), None);
+    }
+}

@@ -83,3 +83,23 @@ fn a_permission_can_be_for_one_database_and_no_guess_of_a_script_needs_one() {
         "$end"
     );
 }
+
+#[test]
+fn a_hello_that_is_refused_changes_neither_the_protocol_nor_the_name() {
+    let (_cluster, proxy) = super::small(&[]);
+    let mut raw = proxy.connect();
+    let refused =
+        "HELLO 4 ; HELLO x ; HELLO 3 SETNAME a AUTH b ; HELLO 3 OTHER a ; HELLO 3 OTHER a b ; AUTH a b c";
+    assert_eq!(kinds(&raw.ask(refused)), ["-NOPROTO", "-ERR", "-ERR", "-ERR", "-ERR", "-ERR"]);
+    assert_eq!(kinds(&raw.ask("HELLO 3 SETNAME a AUTH b wrong")), ["-WRONGPASS"]);
+    assert_eq!(raw.ask("CLIENT GETNAME"), "$-1");
+}
+
+#[test]
+fn a_login_without_a_verdict_does_not_leave_the_connection_with_the_permissions_of_the_proxy() {
+    // A shard that waits to be added gives no verdict.
+    let cluster = builder(1).shard(2).start().unwrap();
+    let proxy = Proxy::start(&cluster, &[]);
+    let replies = proxy.connect().ask(&format!("PING ; AUTH {} ; PING ; HELLO 3", "x".repeat(43)));
+    assert_eq!(kinds(&replies), ["+PONG", "-UNAVAILABLE", "-NOAUTH", "-NOAUTH"]);
+}

@@ -182,3 +182,102 @@ impl Links {
 fn members(links: &BTreeMap<NodeId, Incarnation>) -> impl Iterator<Item = Member> {
     links.iter().map(|(node, incarnation)| Member { node: *node, incarnation: *incarnation })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(id: u8) -> NodeId {
+        NodeId::try_from(id).unwrap()
+    }
+
+    fn up() -> LinkState {
+        LinkState::Up { address: "b:1".into(), incarnation: Incarnation(22) }
+    }
+
+    fn down(fault: LinkFault) -> LinkState {
+        LinkState::Down { address: "b:1".into(), fault, why: "the cause".into(), split_brain: None }
+    }
+
+    /// The links after an `attempt` to connect to node 2, and with the directory of node 2 that has connected.
+    fn links(attempt: Option<LinkState>, accepted: Option<u64>) -> Links {
+        Links {
+            attempts: attempt.into_iter().map(|state| (node(2), state)).collect(),
+            accepted: accepted.into_iter().map(|number| (node(2), Incarnation(number))).collect(),
+            ..Links::default()
+        }
+    }
+
+    #[test]
+    fn a_link_works_only_if_both_connections_lead_to_the_same_data_directory() {
+        use ProblemKind::{NotHeard, NotReached, Refused};
+        for (attempt, accepted, kind) in [
+            (Some(up()), Some(22), None),
+            (Some(up()), Some(99), Some(NotHeard)),
+            (Some(up()), None, Some(NotHeard)),
+            (None, Some(22), Some(NotReached)),
+            (Some(down(LinkFault::NotListening)), None, Some(NotReached)),
+            (Some(down(LinkFault::NotReached)), Some(22), Some(NotReached)),
+            (Some(down(LinkFault::Refused)), None, Some(Refused)),
+            (Some(down(LinkFault::NotMember)), None, Some(Refused)),
+        ] {
+            let links = links(attempt, accepted);
+            assert_eq!(links.problem(node(2)).map(|problem| problem.kind), kind, "{links:?}");
+            let refusal = links.refusal([node(2)].into_iter().collect());
+            assert_eq!(refusal.is_some_and(|text| text.ends_with("the cause")), kind == Some(Refused));
+        }
+    }
+
+    #[test]
+    fn a_member_is_gone_only_if_nothing_listens_and_its_own_connection_has_closed() {
+        let is_gone = |attempt, accepted| links(attempt, accepted).is_gone(node(2));
+        assert!(is_gone(Some(down(LinkFault::NotListening)), None));
+        assert!(!is_gone(Some(down(LinkFault::NotListening)), Some(22)));
+        for attempt in [None, Some(up()), Some(down(LinkFault::NotReached)), Some(down(LinkFault::Refused))] {
+            assert!(!is_gone(attempt, None));
+        }
+    }
+
+    #[test]
+    fn a_link_counts_as_closed_both_ways_only_once_the_member_had_time_to_connect() {
+        let is_symmetric = |attempt, accepted, now| {
+            let mut links = links(attempt, accepted);
+            links.watch(now, [node(2)].into_iter().collect());
+            links.symmetric_at.get(&node(2)) == Some(&now)
+        };
+        assert!(is_symmetric(Some(up()), Some(22), Time::ZERO));
+        assert!(!is_symmetric(None, None, MET_WITHIN / 2));
+        assert!(is_symmetric(None, None, MET_WITHIN));
+        assert!(!is_symmetric(Some(up()), None, MET_WITHIN));
+        assert!(!is_symmetric(None, Some(22), MET_WITHIN));
+    }
+
+    #[test]
+    fn another_data_directory_at_either_connection_is_a_rival() {
+        let member = |number| Member { node: node(2), incarnation: Incarnation(number) };
+        let mut links = links(None, None);
+        assert!(!links.has_rival(member(22)));
+        links.connected.insert(node(2), Incarnation(22));
+        assert_eq!([22, 99].map(|number| links.has_rival(member(number))), [false, true]);
+        assert_eq!(Vec::from_iter(links.outgoing()), [member(22)]);
+        links.accepted.insert(node(2), Incarnation(99));
+        assert!(links.has_rival(member(22)));
+    }
+
+    #[test]
+    fn only_the_given_members_can_disown_this_node_or_report_a_split_brain() {
+        let [second, third] = [2, 3].map(|id| NodeSet::from_iter([node(id)]));
+        let refused = links(Some(down(LinkFault::Refused)), None);
+        assert!(refused.disowned_by(second).is_none() && refused.split_brain(second).is_none());
+        let state = LinkState::Down {
+            address: "b:1".into(),
+            fault: LinkFault::NotMember,
+            why: "removed".into(),
+            split_brain: Some("taken over".into()),
+        };
+        let links = links(Some(state), None);
+        assert_eq!([second, third].map(|nodes| links.disowned_by(nodes)), [Some("removed"), None]);
+        assert_eq!(links.split_brain(second).unwrap().text, "taken over");
+        assert!(links.split_brain(third).is_none());
+    }
+}

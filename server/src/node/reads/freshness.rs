@@ -221,4 +221,23 @@ mod tests {
         freshness.hear(1000 * MESSAGE_SPACING_MIN, 10, 10);
         assert_eq!(freshness.fresh_at(10), Some(1000 * MESSAGE_SPACING_MIN));
     }
+
+    #[test]
+    fn a_node_has_caught_up_once_it_has_applied_the_commit_of_the_first_message() {
+        let mut freshness = Freshness::default();
+        assert!(!freshness.has_caught_up(9));
+        freshness.hear(ms(100), 5, 2);
+        freshness.hear(ms(200), 7, 2);
+        assert_eq!([4, 5].map(|applied| freshness.has_caught_up(applied)), [false, true]);
+        freshness.hear(ms(300), 9, 5);
+        assert!(freshness.has_caught_up(5));
+    }
+
+    #[test]
+    fn a_former_leader_is_as_old_as_the_end_of_its_leadership() {
+        let mut freshness = Freshness::default();
+        freshness.hear(ms(100), 5, 2);
+        freshness.note_caught_up_as_leader(ms(900));
+        assert_eq!(freshness.fresh_at(9), Some(ms(900)));
+    }
 }

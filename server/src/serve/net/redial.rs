@@ -208,4 +208,32 @@ mod tests {
         assert_eq!(pauses.after_loss(PAUSE_MAX / 2), PAUSE_MAX);
         assert_eq!(pauses.after_loss(PAUSE_MAX), PAUSE_AFTER_LOSS);
     }
+
+    #[test]
+    fn the_time_of_a_dial_shortens_only_the_optional_part_of_the_pause() {
+        let pause = Pauses { next: PAUSE_MAX }.after_failure(Duration::from_millis(300));
+        assert_eq!(pause, Pause { required: PAUSE_MIN, optional: Duration::from_millis(650) });
+    }
+
+    /// A clock whose pauses end at once.
+    struct Hurried;
+
+    impl Clock for Hurried {
+        async fn sleep(&self, _: Duration) {}
+    }
+
+    #[test]
+    fn the_first_attempt_and_the_newest_ones_go_on_at_a_silent_address() {
+        let answered = |slow_attempt: usize| {
+            let begun = Cell::new(0);
+            let attempt = async || {
+                let number = begun.replace(begun.get() + 1);
+                let has_answer = || number == slow_attempt && begun.get() == 10 || number == 10;
+                poll_fn(|_| if has_answer() { Poll::Ready(number) } else { Poll::Pending }).await
+            };
+            // The new attempt is polled last, so the others see its start only in the next round.
+            future::block_on(connect(&Hurried, attempt))
+        };
+        assert_eq!([0, 1, 7, 8].map(answered), [0, 10, 10, 8]);
+    }
 }
