@@ -191,13 +191,13 @@ mod tests {
         assert_eq!(pass(&mut following), Content);
         assert!(following.state == State::Passed(Pass::Done));
 
-        site.replace_history();
+        site.replace_history(20);
         assert_eq!(pass(&mut following), WantsBackup);
         following.next_extra_backup_at += Duration::from_secs(3600);
         assert_eq!(pass(&mut following), Content);
         let began = Instant::now();
         back_up(&mut following, BackupCause::Gap);
-        assert!(following.next_extra_backup_at > began);
+        assert!(following.next_extra_backup_at > began && following.state == State::Starting);
         let kept = scheduled_backups(&RealDisk, site.path());
         assert_eq!(kept.unwrap().len(), 2, "an extra backup does not count towards --keep");
     }
@@ -233,7 +233,7 @@ mod tests {
         assert!(matches!(pass(&mut following), FailingFor(_)));
         site.leave_free(1 << 30);
         assert!(!following.has_room_for_extra_backup());
-        site.replace_history();
+        site.replace_history(20);
         assert!(matches!(pass(&mut following), FailingFor(_)));
         back_up(&mut following, BackupCause::Schedule);
         assert!(following.has_room_for_extra_backup());
@@ -248,10 +248,11 @@ mod tests {
             for pass in [Pass::Done, Pass::Done, Pass::NodeIsDown, Pass::NodeIsCutOff, Pass::NodeIsCutOff] {
                 following.state = following.passed(pass);
             }
-            (0..2).for_each(|_| following.state = following.gap("a cause"));
-            (0..2).for_each(|_| following.state = following.failing("a cause"));
+            ["first", "second"].iter().for_each(|cause| following.state = following.gap(cause));
+            ["first", "second"].iter().for_each(|cause| following.state = following.failing(cause));
         });
-        let expected = ["being copied", "no node runs", "not up to date", "has a gap", "cannot be copied"];
+        let expected =
+            ["being copied", "no node runs", "not up to date", "follows now: first", "copied: first"];
         assert_eq!(log.lines().count(), expected.len(), "{log}");
         assert!(log.lines().zip(expected).all(|(line, words)| line.contains(words)), "{log}");
     }

@@ -156,3 +156,22 @@ fn a_log_that_was_rolled_back_and_has_grown_again_is_refused() {
     append_with_commit(&mut log, 2, 4..=6, 6);
     assert_refused(&mut reader, &rolled_back, "the batch that was read here is gone");
 }
+
+#[test]
+fn a_batch_that_is_being_written_is_read_again() {
+    let (disk, mut log) = empty_log();
+    for first in [1, 4] {
+        append_with_commit(&mut log, 1, first..=first + 2, first + 2);
+    }
+    let file = disk.open(&segment(1)).unwrap();
+    let bytes = file.read_all(1 << 20).unwrap();
+    let at = batches(&bytes).0[1] + BATCH_HEADER_BYTES + 100;
+    file.write_at(&[0], at as u64).unwrap();
+    let mut reader = CommittedReader::new(0, None);
+    let finish_write = |_: &[u8]| {
+        file.write_at(&bytes[at..=at], at as u64).unwrap();
+        Ok::<_, LogError>(())
+    };
+    reader.read(&disk, DIRECTORY.as_ref(), finish_write).unwrap();
+    assert_eq!(reader.last_committed(), 6);
+}

@@ -1,7 +1,9 @@
 //! Tests of the archive after kills, power cuts, damage and a full disk.
 
+mod choices;
 mod clock;
 mod copies;
+mod later;
 mod passes;
 
 use std::cell::Cell;
@@ -125,10 +127,10 @@ impl Site {
     }
 
     /// Replaces the node's log with one that has other entries.
-    pub(crate) fn replace_history(&self) {
+    pub(crate) fn replace_history(&self, last: Index) {
         let other = node(|log| {
-            (1..=20).for_each(|index| append(log, 1, index, "another history"));
-            log.mark(20).unwrap();
+            (1..=last).for_each(|index| append(log, 1, index, "another history"));
+            log.mark(last).unwrap();
         });
         fs::remove_dir_all(self.data.join("log")).unwrap();
         fs::rename(other.path().join("data/log"), self.data.join("log")).unwrap();
@@ -172,6 +174,10 @@ fn restored(disk: &dyn Disk, backup: &Path, before: Option<Index>) -> Result<Ind
     let Replayed { store, last, .. } = Replayed::read(disk, backup, before)?;
     assert_eq!(store.keys(), last, "each entry adds a key");
     Ok(last)
+}
+
+fn listed(backup: &Path) -> Later {
+    Later::list(&RealDisk, backup, &Manifest::load(&RealDisk, backup).unwrap()).unwrap().unwrap()
 }
 
 fn later_files(backup: &Path) -> Vec<PathBuf> {
@@ -246,7 +252,7 @@ fn a_damaged_or_missing_file_is_named_and_what_comes_before_it_is_restored() {
 #[test]
 fn a_log_that_was_rolled_back_does_not_continue_the_archive() {
     let (site, _) = Site::with_three_files();
-    site.replace_history();
+    site.replace_history(20);
     assert!(matches!(site.pass(), Err(PassError::Gap(why)) if why.contains("entry 13 is not the one")));
 }
 

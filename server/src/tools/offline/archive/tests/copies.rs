@@ -56,3 +56,17 @@ fn a_copy_without_the_empty_directories_is_intact() {
     assert_eq!(restored(&RealDisk, &backup, None).unwrap(), 13);
     pack(&RealDisk, &backup, &mut io::sink()).unwrap();
 }
+
+#[test]
+fn a_directory_for_later_entries_counts_only_if_it_has_their_files() {
+    let (_site, backup) = Site::with_three_files();
+    let manifest = Manifest::load(&RealDisk, &backup).unwrap();
+    let is_listed = || Later::list(&RealDisk, &backup, &manifest).unwrap().is_some();
+    fs::remove_file(backup.join("later/progress")).unwrap();
+    assert!(is_listed() && has_later_entries(&RealDisk, &backup));
+    later_files(&backup).iter().for_each(|file| fs::remove_file(file).unwrap());
+    fs::write(backup.join("later/notes.txt"), "").unwrap();
+    assert!(!is_listed() && !has_later_entries(&RealDisk, &backup));
+    fs::write(backup.join("later/progress"), "damaged").unwrap();
+    assert!(is_listed());
+}

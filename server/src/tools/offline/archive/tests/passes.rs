@@ -34,10 +34,6 @@ impl<F: FnMut(usize)> Clock for Pausing<F> {
     }
 }
 
-fn listed(backup: &Path) -> Later {
-    Later::list(&RealDisk, backup, &Manifest::load(&RealDisk, backup).unwrap()).unwrap().unwrap()
-}
-
 fn pass(disk: &dyn Disk, data: &Path, backup: &Path, clock: &dyn Clock) -> Result<Pass, PassError> {
     Copier::open(disk, backup, clock).unwrap().pass(disk, data, clock)
 }
@@ -108,7 +104,7 @@ fn another_data_directory_does_not_continue_a_backup_even_with_the_same_entries(
 fn the_first_pass_compares_the_log_with_the_last_committed_entry_of_the_backup() {
     let site = Site::new();
     site.back_up(1, false).unwrap();
-    site.replace_history();
+    site.replace_history(20);
     assert!(matches!(site.pass(), Err(PassError::Gap(why)) if why.contains("entry 4 is not the one")));
 }
 
@@ -130,38 +126,45 @@ fn a_time_after_which_nothing_has_happened_is_rounded_up() {
 }
 
 #[test]
-fn a_node_counts_as_cut_off_if_passes_without_entries_have_found_it_away_for_long() {
-    let (_site, backup) = Site::with_three_files();
-    let mut later = listed(&backup);
-    // The last file is from second 30.
-    for (away_since, complete_at, ends_at, is_cut_off) in [
-        (Some(30), 30, 41, true),
-        (Some(30), 30, 40, false),
-        (Some(29), 30, 41, false),
-        (None, 30, 41, false),
-        (Some(10), 10, 30, false),
-    ] {
-        let away_since = away_since.map(|seconds| START + seconds);
-        later.progress = Progress {
-            away_since,
-            complete_at: START + complete_at,
-            ends_at: START + ends_at,
-            ..later.progress
-        };
-        assert_eq!(later.is_cut_off(), is_cut_off, "{:?}", later.progress);
+fn a_new_backup_gets_the_files_with_the_entries_that_were_committed_while_it_was_made() {
+    for (written_before, last) in [(0, 15), (3, 18)] {
+        let (mut site, _) = Site::with_three_files();
+        site.write(1, written_before, "value");
+        let backups = site.backups();
+        let clock =
+            pausing(40.0, |_| (last..=last + 1).for_each(|index| append(&mut site.log, 1, index, "value")));
+        let (name, _) = Archiver::new(&backups, &site.data, &clock).add_backup(1, START + 40, false).unwrap();
+        let later = listed(&site.path().join(&name));
+        assert_eq!(Vec::from_iter(later.files.iter().map(|file| (file.first, file.last))), [(14, last)]);
+        assert_eq!((later.progress.begins_at, later.progress.ends_at), (START + 40, START + 40));
+        assert_eq!(restored(&RealDisk, &site.path().join(name), None).unwrap(), last);
     }
 }
 
 #[test]
-fn only_the_names_that_a_pass_writes_are_files_of_the_archive() {
-    let time = crate::tools::offline::text::time_name(START);
-    let entries = |first: Index, last: Index| format!("{first:020}-{last:020}-{time}-{time}.entries");
-    let step = format!("{:010}-{:020}-{time}-{time}-{time}.step", 0, 5);
-    for name in ["progress", "progress.tmp", "entries.tmp", &entries(1, 1), &step] {
-        assert!(is_later_file(name), "{name}");
-        assert!(!is_later_file(&format!("{name}.old")), "{name}");
-    }
-    for name in [entries(0, 1), entries(2, 1), entries(1, Index::MAX)] {
-        assert!(!is_later_file(&name), "{name}");
-    }
+fn a_backup_after_a_rollback_gets_no_entry_of_the_lost_history() {
+    let (site, _) = Site::with_three_files();
+    site.replace_history(6);
+    let backup = site.back_up(9, false).unwrap();
+    assert_eq!(listed(&backup).files, []);
+}
+
+#[test]
+fn a_node_counts_as_away_from_a_long_pause_or_its_stop_until_it_commits_again() {
+    let (mut site, backup) = Site::with_three_files();
+    site.log.mark(14).unwrap();
+    let after_pass_at = |site: &Site, seconds| {
+        site.clock.set(START + seconds);
+        site.pass().unwrap();
+        let later = listed(&backup);
+        (later.progress.away_since.map(|since| since - START), later.steps.len())
+    };
+    let found = [40, 160, 281, 290].map(|seconds| after_pass_at(&site, seconds));
+    assert_eq!(found, [(None, 0), (None, 0), (Some(160), 1), (Some(160), 1)]);
+    site.write(1, 1, "value");
+    site.log.mark(15).unwrap();
+    assert_eq!(after_pass_at(&site, 300), (None, 1));
+    // Only the real disk shows that no node has the lock.
+    assert_eq!(pass(&RealDisk, &site.data, &backup, &site.clock).unwrap(), Pass::NodeIsDown);
+    assert_eq!(listed(&backup).progress.away_since, Some(START + 300));
 }
