@@ -260,3 +260,6 @@ impl Users {
         join_all(all.iter().map(|user| user.client.close()).collect()).await;
     }
 }
+
+#[cfg(test)]
+mod tests;

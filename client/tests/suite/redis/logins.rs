@@ -13,7 +13,7 @@ use quorate_server::tools::certificates::{Authority, Validity, save};
 use quorate_tls::Identity;
 use socket2::{Domain, Socket, Type};
 
-use super::process::{request, with_http};
+use super::process::{metric, request, with_http};
 use super::tls::{Encrypted, Host};
 use super::{Proxy, Raw, kinds};
 use crate::command_line_shards::waits;
@@ -438,4 +438,13 @@ fn readiness_waits_longer_than_a_short_timeout() {
     }
     cluster.resume(node).unwrap();
     assert_eq!(probe.reply(), "HTTP/1.1 200 OK");
+}
+
+#[test]
+fn each_refused_login_is_counted() {
+    let cluster = builder(1).start().unwrap();
+    let (proxy, http) = with_http(quorate(&servers(&cluster), &["redis", "--listen", "127.0.0.1:0"]));
+    let replies = proxy.connect().ask(&format!("AUTH short ; AUTH app short ; AUTH {}", "x".repeat(43)));
+    assert_eq!(kinds(&replies), ["-WRONGPASS", "-WRONGPASS", "+OK"]);
+    assert_eq!(metric(&http, "failed_logins_total"), 2);
 }
