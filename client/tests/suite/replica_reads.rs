@@ -38,6 +38,8 @@ struct Replica {
     /// The reads of the application that have arrived.
     reads: Cell<usize>,
     pings: Cell<usize>,
+    /// The consistency of the last read that the client has made by itself.
+    trial: Cell<Option<request::Consistency>>,
 }
 
 /// Replicas of which the first leads.
@@ -58,6 +60,9 @@ impl Replica {
         match request {
             _ if state == State::Paused => {}
             Ok(Request { id, operation: Operation::Get { consistency, .. }, .. }) => {
+                if !is_read {
+                    self.trial.set(Some(consistency));
+                }
                 if state == State::Lagging {
                     Timer::after(FAR).await;
                 }
@@ -305,4 +310,16 @@ fn pings_take_no_slot_from_the_application() {
     let client = builder.when_full(quorate_client::WhenFull::Refuse).connect().unwrap();
     let times = cluster.paced(&client, 50, Duration::from_millis(30));
     assert!(times[1..].iter().all(|time| *time < FAR + FAR / 10), "{times:?}");
+}
+
+#[test]
+fn a_lagging_replica_is_tried_with_the_kind_of_read_that_the_application_makes() {
+    let trial = |connect: fn(&Cluster) -> Client| {
+        let cluster = Cluster::start(&[NEAR + NEAR, NEAR, NEAR + NEAR]);
+        cluster.set_state(1, State::Lagging);
+        cluster.paced(&connect(&cluster), 40, Duration::from_millis(50));
+        cluster.replicas[1].trial.get()
+    };
+    assert!(matches!(trial(Cluster::session_reader), Some(request::Consistency::Session(_))));
+    assert_eq!(trial(Cluster::spreading_reader), Some(request::Consistency::LinearizableAtMember));
 }

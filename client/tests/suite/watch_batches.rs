@@ -193,3 +193,17 @@ fn a_row_that_cannot_be_decoded_hides_no_other_row_of_its_batch() {
     let batch = batches.next().unwrap().unwrap();
     assert!(matches!(&batch[..], [Err(_), Ok(table::Event::Set(row))] if row.value == 5), "{batch:?}");
 }
+
+#[test]
+fn a_watch_that_has_begun_misses_no_write_and_another_continues_at_its_position() {
+    let (_cluster, client) = start();
+    let (mut batches, mut copy) = (client.watch(starting_with("db/")).events().batches(), Map::new());
+    batches.begin().wait().unwrap();
+    assert!(batches.position().is_some());
+    (1..=2).for_each(|version| set_database(&client, "a", version));
+    let first = step(&mut batches, &mut copy);
+    assert!(first.len() == 2 && copy.values().all(|entry| entry.value == b"1"));
+    let continued = client.watch(starting_with("db/")).after_position(batches.position().unwrap());
+    step(&mut continued.events().batches(), &mut copy);
+    assert!(copy.values().all(|entry| entry.value == b"2"));
+}

@@ -518,6 +518,7 @@ fn eight_test_clusters_run_at_once_under_the_limit_of_files_of_a_mac() {
 fn the_handle_works_under_tokio() {
     let site = Site::new();
     let node = site.single(1).start().unwrap();
+    assert!(format!("{node:?}").contains(node.address()));
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let task = runtime.spawn(async move {
         node.ready(PATIENCE).await.unwrap();

@@ -676,4 +676,89 @@ mod tests {
         assert!(matches!(refusal, HelloRefusal::OtherSettings(_)));
         assert!(refusal.to_string().contains("node 1 has reached node 1"), "{refusal}");
     }
+
+    /// A node that has stored the members with these incarnations, and has not heard that another one has.
+    fn stored(id: u8, incarnations: [u64; 3]) -> Formation {
+        let member = |id: u8| formation(id, incarnations[usize::from(id) - 1]);
+        let mut own = member(id);
+        for other in (1..=3).filter(|other| *other != id) {
+            own.meet(&member(other).introduction(), true).unwrap();
+        }
+        own
+    }
+
+    #[test]
+    fn only_a_formed_node_of_the_same_members_tells_that_the_cluster_has_formed() {
+        let mut first = stored(1, [1, 2, 3]);
+        let [_, same, _] = formed(|id| formation(id, id.into()));
+        let [_, other, _] = formed(|id| formation(id, u64::from(id) + 10));
+        assert!(!first.is_told_by(&stored(2, [1, 2, 3]).introduction()));
+        assert!(!first.is_told_by(&other.introduction()) && !first.is_formed());
+        assert!(first.is_told_by(&same.introduction()) && first.is_formed());
+        assert!(!first.is_told_by(&same.introduction()), "the identity is stored once");
+    }
+
+    #[test]
+    fn a_message_shows_that_the_cluster_has_formed_only_if_its_sender_has_stored_the_same_members() {
+        let mut first = stored(1, [1, 2, 3]);
+        assert!(!first.learn_formed_from_message(node(2)) && !first.is_formed());
+        first.meet(&stored(2, [1, 2, 3]).introduction(), true).unwrap();
+        assert!(first.learn_formed_from_message(node(2)) && first.is_formed());
+        assert!(!first.learn_formed_from_message(node(2)), "the identity is stored once");
+    }
+
+    #[test]
+    fn a_node_that_has_stored_other_members_is_refused_with_the_nearest_cause() {
+        let mut first = stored(1, [1, 2, 3]);
+        let other_formation = Err(HelloRefusal::OtherFormation(first.identity().cluster_id().unwrap()));
+        let replaced = stored(2, [1, 99, 3]).introduction();
+        let expected = Incarnation(2);
+        assert_eq!(
+            first.meet(&replaced, true),
+            Err(HelloRefusal::OtherIncarnation { node: node(2), expected })
+        );
+        assert_eq!(first.meet(&stored(2, [1, 2, 99]).introduction(), true), other_formation);
+        assert_eq!(first.meet(&ReplicaIdentity { node: node(4), ..replaced }, true), other_formation);
+    }
+
+    #[test]
+    fn a_formed_cluster_takes_a_new_directory_of_any_member_but_its_configured_leader() {
+        let [_, mut second, third] = formed(|id| formation(id, id.into()));
+        assert_eq!(second.meet(&formation(3, 99).introduction(), true), Ok(false));
+        let refusal = HelloRefusal::OtherIncarnation { node: node(1), expected: Incarnation(1) };
+        assert_eq!(second.meet(&formation(1, 99).introduction(), true), Err(refusal));
+        assert_eq!(formation(1, 99).joined(&third.introduction()), None);
+        second.set_nodes([1, 2].map(node).into_iter().collect());
+        assert_eq!(second.nodes().len(), 2);
+        assert_eq!(second.meet(&third.introduction(), true), Err(HelloRefusal::UnknownNode(node(3))));
+    }
+
+    #[test]
+    fn a_second_process_with_a_taken_number_is_told_both_addresses() {
+        let mut first = stored(1, [1, 2, 3]);
+        let second = ReplicaIdentity { advertise: "other:2".into(), ..formation(2, 2).introduction() };
+        let (incumbent, newcomer) = ("host:2".into(), "other:2".into());
+        assert_eq!(
+            first.meet(&second, false),
+            Err(HelloRefusal::NodeTaken { node: node(2), incumbent, newcomer })
+        );
+    }
+
+    #[test]
+    fn nodes_that_list_different_members_are_told_to_list_all() {
+        let refusal = formation(1, 11).meet(&listing(2, &[1, 2], 2).introduction(), true).unwrap_err();
+        assert!(refusal.to_string().ends_with("list all members in the settings of each node"), "{refusal}");
+    }
+
+    #[test]
+    fn once_all_proposals_are_known_the_nodes_that_have_to_raise_theirs_are_missing() {
+        let mut first = restored(1, 11, 130);
+        first.meet(&restored(2, 22, 120).introduction(), true).unwrap();
+        assert_eq!([2, 3].map(|id| first.may_be_raising_origin(node(id))), [true, false]);
+        first.meet(&restored(3, 33, 130).introduction(), true).unwrap();
+        assert_eq!(Vec::from_iter(first.missing().iter()), [node(2)]);
+        assert_eq!(first.higher_origin(), None);
+        let [first, ..] = formed(|id| restored(id, id.into(), 130));
+        assert!(!first.may_be_raising_origin(node(2)));
+    }
 }

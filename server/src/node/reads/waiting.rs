@@ -191,6 +191,7 @@ impl WaitingReads {
     ) {
         (self.go_on, self.answered) = (false, 0);
         if self.is_empty() {
+            debug_assert_eq!(self.bytes, 0, "reads that have gone still count towards the limit");
             return;
         }
         let mut were_told = self.answer_held(context, freshness, effects);

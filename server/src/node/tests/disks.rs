@@ -303,7 +303,7 @@ pub(super) fn log_is_full() -> Event<'static> {
     log_is_blocked(io::ErrorKind::StorageFull)
 }
 
-fn log_is_blocked(why: io::ErrorKind) -> Event<'static> {
+pub(super) fn log_is_blocked(why: io::ErrorKind) -> Event<'static> {
     let source = why.into();
     Event::Log(LogEvent::Blocked(LogError::NoRoom { operation: "write", file: "log".into(), source }))
 }

@@ -1,5 +1,7 @@
 //! Tests of clusters that have formed, where some nodes do not know it yet.
 
+use quorate_protocol::vitals::Rank;
+
 use super::*;
 use crate::support::mutant::{Mutant, shows};
 
@@ -52,4 +54,31 @@ fn a_hello_of_another_cluster_that_refuses_this_node_does_not_keep_a_new_cluster
     let machine = new.machine(3);
     assert!(machine.meet_caller(&hello, "elsewhere:1").is_err());
     new.form().ask(1, set("a", "1")).receipt();
+}
+
+#[test]
+fn a_node_whose_cluster_has_not_formed_answers_questions_about_itself() {
+    let mut world = World::new(3, 2);
+    assert!(matches!(world.ask_without_rest(1, Operation::Ping).outcome(), Outcome::Pong));
+    let mut ask = |operation| world.ask_extension(1, 1, operation);
+    assert!(matches!(
+        ask(extension::Operation::Release).result(),
+        extension::Outcome::Release(crate::RELEASE)
+    ));
+    assert!(matches!(ask(extension::Operation::Health).result(), extension::Outcome::Health(_)));
+    let timings = ask(extension::Operation::Timings);
+    assert!(matches!(timings.result(), extension::Outcome::Timings(timings) if timings.rank == Rank::Unable));
+}
+
+#[test]
+fn a_node_whose_cluster_has_not_formed_lets_no_client_repeat_a_request_that_can_never_succeed() {
+    let mut world = World::new(3, 2);
+    let long_key = "k".repeat(limits::KEY_BYTES_MAX + 1);
+    for operation in [set(&long_key, "v"), get(Consistency::Local, &long_key)] {
+        assert!(matches!(world.ask_without_rest(1, operation).refusal(), Refusal::BadRequest(_)));
+    }
+    for operation in [set("k", "v"), get(Consistency::Local, "k")] {
+        let refusal = world.ask_without_rest(1, operation).refusal();
+        assert!(matches!(refusal, Refusal::NotReady(why) if why.contains("waits for node 2, 3")));
+    }
 }

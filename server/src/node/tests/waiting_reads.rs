@@ -1,5 +1,7 @@
 //! Tests of waiting reads, and of clients that do not read their answers.
 
+use super::disks::log_is_blocked;
+use super::expiry::{jump, set_expiring};
 use super::*;
 use crate::support::mutant::{Mutant, shows};
 
@@ -132,4 +134,73 @@ fn an_iteration_answers_few_large_reads_and_the_next_ones_the_others() {
         assert!(iterations.iter().all(|answered| (1..=10).contains(answered)), "{iterations:?}");
         assert_eq!((iterations.iter().sum::<usize>(), clients.len()), (50, 50), "all are answered, once");
     }
+}
+
+#[test]
+fn a_read_without_a_deadline_does_not_wait_for_an_entry_that_may_never_come() {
+    let (mut world, seen) = behind();
+    let request = Request { id: 1, deadline_ms: 0, operation: get(seen, "a") };
+    world.event(3, Event::Request { client: 7, request: request.into() });
+    assert!(matches!(world.answers(3)[0].refusal(), Refusal::Behind { .. }));
+}
+
+/// The refusal of a linearizable read of `k` at the leader, whose 50 ms pass while no log is written.
+fn refusal_in_time(world: &mut World, leader: u8) -> String {
+    let request = Request { id: 1, deadline_ms: 50, operation: get(Consistency::Linearizable, "k") };
+    world.event(leader, Event::Request { client: 7, request: request.into() });
+    for _ in 0..3 {
+        world.ids().for_each(|id| world.deliver(id));
+        world.finish(leader);
+    }
+    world.advance(Duration::from_millis(50));
+    world.answers(leader).iter().find(|answer| answer.client == 7).unwrap().refusal().to_string()
+}
+
+#[test]
+fn a_read_that_times_out_at_the_leader_says_what_it_has_waited_for() {
+    for (has_write, is_full, words) in [
+        (true, false, "too few nodes have confirmed"),
+        (false, true, "too few nodes have confirmed"),
+        (true, true, "must store an entry before this read"),
+    ] {
+        let (mut world, leader) = World::elected(3, 2);
+        world.mute(leader);
+        if has_write {
+            world.request(leader, 1, 1, set("other", "v"));
+        }
+        if is_full {
+            world.event(leader, log_is_blocked(std::io::ErrorKind::StorageFull));
+        }
+        let refusal = refusal_in_time(&mut world, leader);
+        assert!(refusal.contains(words), "{has_write}, {is_full}: {refusal}");
+    }
+    let (mut world, leader) = World::elected(3, 2);
+    set_expiring(&mut world, leader, &["k"]);
+    jump(&mut world, leader, 501);
+    let refusal = refusal_in_time(&mut world, leader);
+    assert!(refusal.contains("a key has expired"), "{refusal}");
+}
+
+#[test]
+fn a_read_does_not_wait_for_the_entry_of_an_earlier_one() {
+    let (mut world, seen) = behind();
+    ask_patiently(&mut world, 7, 1, Consistency::Session(Token { term: 1, index: 99 }));
+    ask_patiently(&mut world, 7, 2, seen);
+    world.meet_all();
+    let answer = world.only_answer(3);
+    assert!(answer.id() == 2 && value(&answer).1.is_some());
+}
+
+#[test]
+fn a_client_with_many_large_reads_does_not_make_another_wait_for_all_of_them() {
+    let mut world = World::formed(1, 1);
+    world.ask(1, set("a", &"v".repeat(limits::VALUE_BYTES_MAX))).receipt();
+    let now = world.now;
+    for client in [1; 20].into_iter().chain([2]) {
+        let request = Request { id: 1, deadline_ms: 0, operation: get(Consistency::Local, "a") };
+        world.machine(1).handle(now, Event::Request { client, request: request.into() });
+    }
+    (0..10).for_each(|_| world.finish(1));
+    let clients = Vec::from_iter(world.answers(1).iter().map(|answer| answer.client));
+    assert_eq!((clients.len(), clients.last()), (21, Some(&1)));
 }

@@ -194,3 +194,44 @@ fn reads_are_given_up_when_their_question_is_two_election_timeouts_old() {
     assert_eq!(state(&cluster, 2, ticket), Lost);
     assert_eq!(cluster.replica(2).leader(), Some(node(1)));
 }
+
+#[test]
+fn a_read_that_is_ready_stays_so_when_the_link_to_the_leader_is_lost() {
+    let mut cluster = Cluster::elected(3, 2, |_| {});
+    let ticket = read(&mut cluster, 2);
+    round_trip(&mut cluster, 2);
+    cluster.isolate(2);
+    assert_eq!(state(&cluster, 2, ticket), Ready);
+}
+
+#[test]
+fn an_answered_read_is_ready_as_soon_as_the_entry_of_the_answer_is_applied() {
+    let mut cluster = Cluster::elected(3, 2, |_| {});
+    let index = cluster.replica(2).applied();
+    let ticket = read(&mut cluster, 2);
+    let questions = &mut cluster.member(2).replica.questions;
+    questions.open[0].index = Some(index + 1);
+    assert_eq!(state(&cluster, 2, ticket), Waiting);
+    cluster.member(2).replica.questions.open[0].index = Some(index);
+    assert_eq!(state(&cluster, 2, ticket), Ready);
+}
+
+#[test]
+fn an_answer_names_the_commit_index_whether_or_not_it_has_needed_a_round() {
+    for (m, n) in [(3, 2), (5, 3)] {
+        let mut cluster = Cluster::elected(m, n, |_| {});
+        let index = cluster.propose(b"value").unwrap();
+        cluster.settle();
+        read(&mut cluster, 3);
+        cluster.deliver(3, 1);
+        for other in (2..=m).filter(|id| *id != 3) {
+            cluster.deliver(1, other);
+            cluster.deliver(other, 1);
+        }
+        let answer = cluster.link(1, 3).queue.iter().find_map(|message| match message {
+            Message::Small(PeerMessage::ReadIndex(answer)) => Some(answer.index),
+            _ => None,
+        });
+        assert_eq!(answer, Some(index), "{n} of {m}");
+    }
+}

@@ -146,3 +146,27 @@ fn a_client_without_a_choice_neither_pings_nor_waits() {
     assert_eq!(replicas.route.take_due_pings(replicas.now), [0; 0]);
     assert_eq!(replicas.choose(Nearest).confidence, Confidence::Sure);
 }
+
+#[test]
+fn a_ping_that_is_under_way_is_not_repeated_before_its_timeout_and_a_pause() {
+    let mut replicas = Replicas::unknown(2);
+    let start = replicas.now;
+    replicas.route.take_due_pings(start);
+    assert_eq!(replicas.route.take_due_pings(start + PING_TIMEOUT), [0; 0]);
+    assert_eq!(replicas.route.take_due_pings(start + PING_TIMEOUT + PING_PAUSE), [0, 1]);
+}
+
+#[test]
+fn a_new_connection_is_pinged_at_once_and_its_distance_is_measured_anew() {
+    let mut replicas = Replicas::at(&[100, 40_000]);
+    replicas.route.servers[0].outdate_pings();
+    assert_eq!(replicas.route.take_due_pings(replicas.now), [0]);
+    replicas.ping(0, 200_000, false);
+    assert_eq!(replicas.one_by_one(Nearest), [1]);
+}
+
+#[test]
+fn a_replica_may_count_as_slow_only_if_its_pace_is_beyond_the_slack() {
+    let may_be_slow = |pace_ns| Load { open_calls: 0, pace_ns }.may_count_as_slow();
+    assert_eq!([0, SLACK_NS, SLACK_NS + 1].map(may_be_slow), [false, false, true]);
+}
