@@ -448,3 +448,17 @@ fn each_refused_login_is_counted() {
     assert_eq!(kinds(&replies), ["-WRONGPASS", "-WRONGPASS", "+OK"]);
     assert_eq!(metric(&http, "failed_logins_total"), 2);
 }
+
+#[test]
+fn a_login_without_a_verdict_leaves_the_earlier_login_of_its_connection() {
+    let mut cluster = builder(1).start().unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(["--servers", &servers(&cluster), "--timeout", "200ms", "redis", "--listen", "127.0.0.1:0"]);
+    let (proxy, secret) = (Proxy::of(command), "x".repeat(43));
+    let mut raw = proxy.connect();
+    wait_for("the login", || (raw.ask(&format!("AUTH first {secret}")) == "+OK").then_some(()));
+    let node = cluster.leader().unwrap();
+    cluster.pause(node).unwrap();
+    assert_eq!(kinds(&raw.ask(&format!("AUTH second {secret} ; PING"))), ["-UNAVAILABLE", "+PONG"]);
+    cluster.resume(node).unwrap();
+}

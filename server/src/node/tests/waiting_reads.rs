@@ -66,6 +66,8 @@ fn reads_that_waited_are_answered_when_their_client_has_taken_what_it_was_told()
         world.machine(3).effects.slow.clear();
         world.finish(3);
         assert_eq!(told(&mut world), [(7, 1)]);
+        world.finish(3);
+        assert!(!world.machine(3).node.is_busy());
     });
 }
 

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use quorate_protocol::Incarnation;
 
 use super::*;
+use crate::storage::directory::BACKUP;
 use crate::tools::offline::tests::node_of;
 
 fn choose(site: &Site, before: Before) -> Result<(PathBuf, Index), String> {
@@ -95,9 +96,11 @@ fn the_spans_of_two_backups_are_one_unless_entries_are_missing_between_them() {
     site.write(1, 3, "value");
     site.clock.set(START + 31);
     let second = site.back_up(9, false).unwrap();
-    assert_eq!(spans([&first, &second]), [(0..=31, 4..=16, false)]);
+    site.clock.set(START + 35);
+    site.pass().unwrap();
+    assert_eq!(spans([&first, &second]), [(0..=35, 4..=16, false)]);
     fs::remove_file(&later_files(&first)[3]).unwrap();
-    assert_eq!(spans([&first, &second]), [(0..=30, 4..=13, false), (31..=31, 16..=16, false)]);
+    assert_eq!(spans([&first, &second]), [(0..=30, 4..=13, false), (31..=35, 16..=16, false)]);
 }
 
 #[test]
@@ -107,4 +110,12 @@ fn another_cluster_begins_a_span_even_in_the_next_second() {
     site.clock.set(START + 31);
     let second = site.back_up(9, false).unwrap();
     assert_eq!(spans([&first, &second]), [(0..=30, 4..=13, false), (31..=31, 4..=4, true)]);
+}
+
+#[test]
+fn a_directory_without_a_readable_backup_says_so() {
+    let (site, backup) = Site::with_three_files();
+    fs::write(backup.join(BACKUP), "damaged").unwrap();
+    let refusal = choose(&site, Before::Entry(5)).unwrap_err();
+    assert!(refusal.contains("has no complete backup") && refusal.contains("cannot be read"), "{refusal}");
 }

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 
 use super::*;
+use crate::storage::directory::Mark;
 use crate::tools::offline::archive::copier::not_before_now;
 use crate::tools::offline::archive::later::{FILE_BYTES, Progress};
 use crate::tools::offline::tests::node_of;
@@ -167,4 +168,15 @@ fn a_node_counts_as_away_from_a_long_pause_or_its_stop_until_it_commits_again() 
     // Only the real disk shows that no node has the lock.
     assert_eq!(pass(&RealDisk, &site.data, &backup, &site.clock).unwrap(), Pass::NodeIsDown);
     assert_eq!(listed(&backup).progress.away_since, Some(START + 300));
+}
+
+#[test]
+fn no_entry_is_archived_from_a_node_whose_data_is_not_that_of_the_cluster() {
+    for mark in [Mark::Diverged, Mark::SecondCluster] {
+        let (mut site, backup) = Site::with_three_files();
+        site.write(1, 3, "value");
+        mark.store(&RealDisk, &site.data).unwrap();
+        assert!(matches!(site.pass(), Err(PassError::Failed(_))));
+        assert_eq!(listed(&backup).progress.last, 13);
+    }
 }
