@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::ops::RangeFrom;
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -128,9 +128,13 @@ impl Site {
         self.machines.get_mut(&member).expect("each member has a machine")
     }
 
+    /// Like `systemctl`, this returns when the node listens.
     pub(super) fn start_node(&mut self, member: Member) -> Result<()> {
         let programs = self.installed.clone();
-        self.machine(member).start_node(&programs)
+        self.machine(member).start_node(&programs)?;
+        self.wait_until("the node listens", |site| {
+            Ok(TcpStream::connect(&site.machine(member).address).is_ok())
+        })
     }
 
     /// Like `systemctl`, this returns when there is a backup.
