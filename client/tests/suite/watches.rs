@@ -6,7 +6,7 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::fake::calls::{in_time, patient};
+use crate::fake::calls::{brief, in_time, patient};
 use crate::fake::simulated::{Server, Simulation, TIMEOUT};
 use crate::fake::{Fake, Peer, always, changes, nobody, not_leader, plain, token, value};
 use futures_lite::future::{block_on, or, poll_once};
@@ -291,6 +291,17 @@ fn a_silent_watch_does_not_ask_again_at_once_if_the_leader_has_too_many_connecti
 fn a_watch_leaves_a_stuck_replica_although_the_leader_is_far_away() {
     let first = first_at_a_stuck_replica(Duration::from_millis(1200), || changes(12, &[(12, "a")]));
     assert_eq!(first.unwrap().index, 12);
+}
+
+#[test]
+fn the_history_is_lost_if_only_a_replica_that_never_catches_up_may_have_it() {
+    for refusal in [Refusal::Behind { applied: 3 }, Refusal::NotReady("it has no data".into())] {
+        let sim = Simulation::start();
+        let servers = [forgotten(), refusal].map(|refusal| sim.always(refusal));
+        let client = brief(&client(servers.iter().map(|server| server.address())));
+        let error = sim.run(watch_after_10(&client).next()).unwrap().unwrap_err();
+        assert_eq!(error, Error::Refused(forgotten()));
+    }
 }
 
 #[test]

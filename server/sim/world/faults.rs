@@ -103,6 +103,7 @@ impl<S: Scenario> World<S> {
         network(|network| network.heal());
         for machine in &mut self.machines {
             machine.paused_until = 0;
+            machine.life.iter_mut().for_each(|life| life.process.effects.torn_after = None);
             machine.drive =
                 Drive::new(DiskPlan { bytes: self.plan.disk.bytes.max(PLANNED_BYTES), ..self.plan.disk });
             machine.lead_addresses_to(machine.host);

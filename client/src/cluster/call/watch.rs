@@ -175,13 +175,15 @@ impl MissingHistory {
     }
 
     /// Returns the error to report when a watch fails with `error`. If the only replicas that might have the needed
-    /// changes are silent or gone, the history counts as lost. A removed node says that it stops, for as long as it
+    /// changes are silent, gone or not current, the history counts as lost. A removed node stays so for as long as it
     /// runs.
     fn final_error(&self, error: Error) -> Error {
         match (&self.error, &error) {
             (
                 Some(missing_history),
-                Error::Unreachable(_) | Error::Deadline | Error::Refused(Refusal::Stopping),
+                Error::Unreachable(_)
+                | Error::Deadline
+                | Error::Refused(Refusal::Stopping | Refusal::NotReady(_) | Refusal::Behind { .. }),
             ) => missing_history.clone(),
             _ => error,
         }
