@@ -31,12 +31,14 @@ const THREADS: Resource = Resource { unit: "threads", noise: 4 };
 const DATA: Resource = Resource { unit: "MiB of data", noise: 16 };
 const BACKUPS: Resource = Resource { unit: "MiB of backups", noise: 16 };
 
+/// The lowest and the highest amount in each quarter.
+type Quarters = [Option<(u64, u64)>; 4];
+
 pub(super) struct Level {
     began: Instant,
     time: Duration,
     measured_at: Instant,
-    /// The lowest and the highest amount in each quarter.
-    ranges: BTreeMap<(&'static str, Resource), [Option<(u64, u64)>; 4]>,
+    ranges: BTreeMap<(&'static str, Resource), Quarters>,
 }
 
 impl Level {
