@@ -38,12 +38,13 @@ fn run(length: Moment) {
     super::run(super::healthy_plan(Quorums::new(m as u8, n as u8).unwrap()), async move {
         let profile = Profile { timeout: 10 * SECOND, ..Profile::writes(100) };
         let application = Application::start(ClientMachine::new(1, 0), profile).await;
-        let _load = application.offer(5);
+        let mut load = application.offer(5);
         let (leader, _) = leadership().expect("the cluster has formed");
         for far in (n..m).map(|further| (leader + further) % m) {
             network(|network| network.interfaces[far].distance = round_trip / 2);
         }
-        sleep(one_of(&[0, 5 * SECOND]) + below(SECOND)).await;
+        let notice = one_of(&[0, 5 * SECOND]);
+        sleep(notice + below(SECOND)).await;
         lose(leader);
 
         sleep(SETTLING_MAX).await;
@@ -53,11 +54,19 @@ fn run(length: Moment) {
         expect(leadership() == Some(elected), "the leader does not stay");
         application.check_served_since(since, "writes fail under a distant leader");
 
+        // The election may have ended before the longer route was measured. It then counts only after a pause (R47).
+        if notice == 0 {
+            drop(load);
+            sleep(5 * SECOND).await;
+            load = application.offer(5);
+            sleep(SECOND).await;
+        }
         let successor = (0..m).rfind(|host| ![leader, elected.0].contains(host)).unwrap();
         count(TRANSFERS);
         cluster(|cluster| cluster.transfer_leadership(elected.0, Some(cluster.machines[successor].id)));
         healing::wait("the transfer fails", |cluster| cluster.leader() == Some(successor)).await;
         network(|network| network.interfaces.iter_mut().for_each(|interface| interface.distance = 0));
+        drop(load);
     });
 }
 
