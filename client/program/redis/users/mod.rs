@@ -133,7 +133,10 @@ impl Users {
     }
 
     async fn refresh_all(&self) {
-        self.of_tokens.borrow_mut().retain(|_, user| !user.token_state().is_refused());
+        // Other checks, such as that of readiness, find refusals, too, and wake no connection.
+        if self.of_tokens.borrow_mut().extract_if(|_, user| user.token_state().is_refused()).count() > 0 {
+            self.logout.notify(usize::MAX);
+        }
         // Users without connections are checked, too, as their next login relies on the last verdict.
         let users: Vec<_> = self.all().filter(|user| !user.token_state().is_refused()).collect();
         // A cluster that has lost its users still accepts their tokens.
@@ -233,6 +236,7 @@ impl Users {
         if let Some(old) = of_tokens.insert(token.into(), new.clone()) {
             // No check would reach it any more.
             old.update_token_state(TokenState::after_refusal);
+            self.logout.notify(usize::MAX);
         }
         new
     }

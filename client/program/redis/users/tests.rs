@@ -140,6 +140,16 @@ fn an_outage_logs_out_only_a_stranded_user_and_never_that_of_the_proxy() {
 }
 
 #[test]
+fn a_refusal_that_another_check_has_found_logs_out_once() {
+    let (_cluster, users) = with_open_cluster();
+    let user = run(&users, users.log_in(&token("app"), Origin::Trusted)).unwrap().unwrap();
+    assert!(!refresh_logs_out(&users));
+    user.update_token_state(TokenState::after_refusal);
+    assert!(refresh_logs_out(&users));
+    assert!(!refresh_logs_out(&users));
+}
+
+#[test]
 fn a_cluster_without_users_admits_only_trusted_clients() {
     let (_cluster, users) = with_open_cluster();
     let log_in = |origin| run(&users, users.log_in(&token("app"), origin)).unwrap();
