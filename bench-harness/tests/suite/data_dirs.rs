@@ -244,7 +244,7 @@ fn shell(disks: &Disks, line: &str) -> Command {
 fn the_printed_command_resumes_on_the_same_disks_and_with_the_same_conditions() {
     for count in [1, 3] {
         let disks = Disks::new(count);
-        let line = interrupt(&disks, "--fail-if median>1us");
+        let line = interrupt(&disks, "--fail-if max>1us");
         let output = shell(&disks, &line).output().unwrap();
         assert_eq!(output.status.code(), Some(3), "{line}: {}", said(&output));
         disks.assert_unchanged();
