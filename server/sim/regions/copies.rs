@@ -12,6 +12,9 @@ use crate::sim::world::wait;
 use crate::storage::disk::simulated::SimDisk;
 use crate::storage::store::Store;
 
+/// With less, a region has no room for a page.
+const SPARE_BYTES_MIN: u64 = 1 << 10;
+
 pub(super) async fn put_back() {
     world(|world| world.oracle.has_ended = true);
     let site = some_site();
@@ -53,7 +56,12 @@ pub(super) async fn put_back() {
             (0..KEYS).all(|key| stores.iter().all(|store| content(store, key) == content(stores[0], key)));
         count_if(!copies.is_empty(), "earlier copies that are found");
         count_if(differ && copies.is_empty(), "differences that only the digest finds");
-        are_equal || differ || !copies.is_empty()
+        // Kept conflicts never expire. A region that they fill says that it lags, until it gets more memory.
+        let is_outgrown = |store: &&Store| {
+            let has_tombstones = store.region().is_some_and(|region| region.tombstone_bytes() > 0);
+            !has_tombstones && store.memory_bytes() + SPARE_BYTES_MIN > world.plan.settings.memory_bytes_max
+        };
+        are_equal || differ || !copies.is_empty() || stores.iter().any(is_outgrown)
     })
     .await;
 }
