@@ -57,11 +57,14 @@ pub(super) async fn put_back() {
         count_if(!copies.is_empty(), "earlier copies that are found");
         count_if(differ && copies.is_empty(), "differences that only the digest finds");
         // Kept conflicts never expire. A region that they fill says that it lags, until it gets more memory.
-        let is_outgrown = |store: &&Store| {
-            let has_tombstones = store.region().is_some_and(|region| region.tombstone_bytes() > 0);
-            !has_tombstones && store.memory_bytes() + SPARE_BYTES_MIN > world.plan.settings.memory_bytes_max
+        let says_it_is_outgrown = |at: usize| {
+            let has_tombstones = stores[at].region().is_some_and(|region| region.tombstone_bytes() > 0);
+            let is_full = stores[at].memory_bytes() + SPARE_BYTES_MIN > world.plan.settings.memory_bytes_max;
+            let node = &world.machines[world.leader_of(SITES[at]).expect("it has a leader")];
+            let process = &node.life.as_ref().expect("a leader runs").process;
+            is_full && !has_tombstones && process.node.health().problem(ProblemKind::RegionLags).is_some()
         };
-        are_equal || differ || !copies.is_empty() || stores.iter().any(is_outgrown)
+        are_equal || differ || !copies.is_empty() || (0..REGIONS).any(says_it_is_outgrown)
     })
     .await;
 }
