@@ -79,16 +79,22 @@ impl Window {
     /// Forgets the `count` oldest pieces of work, because they have passed the path, and wait for something else.
     ///
     /// ```text
-    /// rate = max(rate, their bytes / max(age, JITTER))
+    /// rate       = max(rate, their bytes / max(age, JITTER))
+    /// peak_limit = max(peak_limit, min(rate × target, GROWTH_MAX × their bytes))
     /// ```
     ///
     /// They may have passed much earlier. So they give only a lower bound for the rate, and no latency. Their bytes
-    /// also count in the next average, which would otherwise take the path for idle.
+    /// also count in the next average, which would otherwise take the path for idle. And they raise the peak, or a
+    /// sender whose work always waits behind the path could never exceed its initial burst.
     pub fn pass(&mut self, now: Duration, count: usize) {
+        let Some(target) = self.flights.front().map(|oldest| self.target(oldest.work.timeout)) else {
+            return;
+        };
         let age = self.age(now).max(JITTER);
         let passed_bytes = self.remove(count);
         self.unmeasured_bytes += passed_bytes;
         self.rate = self.rate.max(passed_bytes as f64 / age.as_secs_f64());
+        self.peak_limit = self.peak_limit.max((self.rate * target).min(GROWTH_MAX * passed_bytes as f64));
     }
 
     fn sample(&self, now: Duration, count: usize) -> Sample {

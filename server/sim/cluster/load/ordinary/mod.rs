@@ -19,7 +19,9 @@ use crate::sim::world::faults::some_kept;
 use crate::sim::world::network::network;
 use crate::sim::world::peers::LONG_THIN_CHECKPOINTS;
 use crate::sim::world::runtime::ClientMachine;
-use crate::sim::world::seed::{MILLISECOND, Moment, SECOND, among, below, count, note, now, one_in, one_of};
+use crate::sim::world::seed::{
+    self, MILLISECOND, Moment, SECOND, among, below, count, note, now, one_in, one_of,
+};
 use crate::sim::world::tasks::{sleep, spawn};
 use day::{BULK_WRITER, CONDITIONS, Day, FLOOD, Incident, LOCK, PACKET_LOSS, SHARED_DISKS, WATCH};
 
@@ -45,6 +47,10 @@ const CAMPAIGN: Campaign = Campaign {
 fn run(length: Moment) {
     let day = Rc::new(Day::draw());
     let profile = day.draw_profile();
+    live(day, profile, length);
+}
+
+fn live(day: Rc<Day>, profile: Profile, length: Moment) {
     note(|| format!("PLAN: {day:?}, {profile:?}"));
     day.conditions.iter().copied().for_each(count);
     super::run(day.draw_cluster(), async move {
@@ -165,6 +171,25 @@ impl Cluster {
 #[test]
 fn one_ordinary_day_fails_no_call() {
     CAMPAIGN.run_one(0);
+}
+
+/// Each ping shows that the writes wait at the server, so the client's window sees none of them finish.
+#[test]
+#[ignore = "slow: simulates megabytes of writes"]
+fn a_far_client_writes_more_than_its_initial_burst_in_each_round_trip() {
+    seed::begin(0, false);
+    let day = Day {
+        conditions: Vec::new(),
+        incidents: Vec::new(),
+        bottleneck: Bottleneck::Disks,
+        bytes_per_second: 4_000_000,
+        calls_per_second: 60,
+        node_distance: 19 * MILLISECOND,
+        client_distance: 73 * MILLISECOND,
+        queue_delay_max: 0,
+        sync: 3 * MILLISECOND,
+    };
+    live(Rc::new(day), Profile::writes(33_000), CAMPAIGN.seconds * SECOND);
 }
 
 #[test]
