@@ -79,22 +79,31 @@ impl Window {
     /// Forgets the `count` oldest pieces of work, because they have passed the path, and wait for something else.
     ///
     /// ```text
-    /// rate       = max(rate, their bytes / max(age, JITTER))
-    /// peak_limit = max(peak_limit, min(rate × target, GROWTH_MAX × their bytes))
+    /// rate = max(rate, their bytes / max(age, JITTER))
     /// ```
     ///
     /// They may have passed much earlier. So they give only a lower bound for the rate, and no latency. Their bytes
-    /// also count in the next average, which would otherwise take the path for idle. And they raise the peak, or a
-    /// sender whose work always waits behind the path could never exceed its initial burst.
+    /// also count in the next average, which would otherwise take the path for idle.
     pub fn pass(&mut self, now: Duration, count: usize) {
-        let Some(target) = self.flights.front().map(|oldest| self.target(oldest.work.timeout)) else {
-            return;
-        };
         let age = self.age(now).max(JITTER);
         let passed_bytes = self.remove(count);
         self.unmeasured_bytes += passed_bytes;
         self.rate = self.rate.max(passed_bytes as f64 / age.as_secs_f64());
-        self.peak_limit = self.peak_limit.max((self.rate * target).min(GROWTH_MAX * passed_bytes as f64));
+    }
+
+    /// Like [`pass`](Self::pass), for work whose bytes have all arrived. The answer to a read has still to come.
+    ///
+    /// ```text
+    /// peak_limit = max(peak_limit, min(rate × target, GROWTH_MAX × their bytes))
+    /// ```
+    ///
+    /// Without this, a sender whose work always waits behind the path could never exceed its initial burst.
+    pub fn deliver(&mut self, now: Duration, count: usize) {
+        let Some(oldest) = self.flights.front() else { return };
+        let (target, load) = (self.target(oldest.work.timeout), self.load);
+        self.pass(now, count);
+        let limit = (self.rate * target).min(GROWTH_MAX * (load - self.load) as f64);
+        self.peak_limit = self.peak_limit.max(limit);
     }
 
     fn sample(&self, now: Duration, count: usize) -> Sample {

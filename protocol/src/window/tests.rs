@@ -504,12 +504,12 @@ fn work_that_has_passed_the_path_raises_the_limit() {
 }
 
 #[test]
-fn a_burst_that_has_passed_the_path_raises_the_next_only_as_far_as_its_rate_allows() {
-    let next_burst = |passed_after_ms| {
+fn a_delivered_burst_raises_the_next_only_as_far_as_its_rate_allows() {
+    let next_burst = |after_ms| {
         let mut window = Window::new(InitialWindow { floor: 512, burst: 4000 }, Duration::ZERO);
         window.enter(ms(0), 1, Work { size: 4000, timeout: TIMEOUT, is_single: true });
-        window.pass(ms(passed_after_ms), 1);
-        window.limit(ms(passed_after_ms), TIMEOUT, TIMEOUT)
+        window.deliver(ms(after_ms), 1);
+        window.limit(ms(after_ms), TIMEOUT, TIMEOUT)
     };
     assert_eq!([10, 400, 1000].map(next_burst), [16_000, 6666, 4000]);
 }

@@ -152,7 +152,10 @@ impl Lanes {
             if is_delay_at_server(lane_index, window, now, now.saturating_sub(sent_at), is_prompt) {
                 // The ping says nothing about the requests that were sent after it.
                 let count = window.flights().take_while(|(.., entered_at)| *entered_at <= sent_at).count();
-                window.pass(now, count);
+                match lane_index {
+                    WRITE_LANE => window.deliver(now, count),
+                    _ => window.pass(now, count),
+                }
             }
         }
     }
@@ -446,6 +449,24 @@ mod tests {
             (tiny_answers..).take_while(|id| try_read(&mut lanes, *id)).count()
         };
         assert_eq!([0, 20].map(burst_after), [128, 1024]);
+    }
+
+    #[test]
+    fn a_prompt_ping_raises_the_next_burst_of_writes_but_not_that_of_reads() {
+        let sim = Simulation::start();
+        let timeout = Duration::from_secs(2);
+        let has_grown = |(lane, initial): (usize, InitialWindow)| {
+            let mut lanes = Lanes::new(Duration::ZERO);
+            let work = Work { size: initial.burst, timeout, is_single: true };
+            lanes.lanes[lane].window.enter(Duration::ZERO, 1, work);
+            sim.run(Timer::after(Duration::from_millis(100)));
+            lanes.note_ping_answered(runtime::now(), true);
+            let time = lanes.window_time(runtime::now());
+            lanes.lanes[lane].window.enter(time, 2, work);
+            lanes.lanes[lane].window.admits(time, work.size, timeout)
+        };
+        let lanes = [(WRITE_LANE, INITIAL_WRITE_WINDOW), (READ_LANE, INITIAL_READ_WINDOW)];
+        assert_eq!(lanes.map(has_grown), [true, false]);
     }
 
     #[test]
