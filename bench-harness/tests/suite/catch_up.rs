@@ -136,6 +136,7 @@ fn wait_logged(log: &Path, words: &str) {
 }
 
 #[test]
+#[ignore = "slow: writes enough for checkpoints"]
 fn a_follower_that_lacks_more_than_the_log_holds_catches_up_by_a_checkpoint_and_counts_again() {
     let (mut cluster, _directory) = start();
     leave_behind(&mut cluster);

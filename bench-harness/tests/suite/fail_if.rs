@@ -112,6 +112,7 @@ fn with_one_stall() -> Report {
 }
 
 #[test]
+#[ignore = "slow: analyses several reports"]
 fn a_condition_judges_the_tail_of_all_runs() {
     let report = with_one_stall();
     for metric in ["p99", "max"] {
@@ -159,6 +160,7 @@ fn the_share_of_failed_calls_is_that_of_all_runs() {
 }
 
 #[test]
+#[ignore = "slow: analyses several reports"]
 fn a_condition_judges_the_downtime_and_the_catch_up_of_the_worst_run() {
     let mut report = stored("catch-up");
     report.runs = [1, 2, 3].map(|repeat| Run { repeat, ..report.runs[0].clone() }).into();

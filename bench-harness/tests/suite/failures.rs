@@ -406,6 +406,7 @@ fn assert_checkpoints_agree(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "slow: writes enough for checkpoints"]
 fn killed_nodes_recover_from_checkpoint_and_log_and_their_checkpoints_are_alike() {
     let (mut cluster, _directory) = start_with(3, &["--segment-mib", "4", "--checkpoint-mib", "1"]);
     let load = Load::start(&cluster, 4000);

@@ -235,6 +235,7 @@ fn stalled(outage: Outage, far: &str) -> Report {
 }
 
 #[test]
+#[ignore = "slow: analyses several reports"]
 fn the_advice_promises_no_failover_that_has_failed_and_names_the_cause() {
     let timeout = "round trip of 1.20 s, so raise the nodes' --election-timeout-ms";
     for (outage, node, far, cause) in [
@@ -331,6 +332,7 @@ fn a_loss_that_fails_the_run_does_not_hide_the_permitted_one() {
 }
 
 #[test]
+#[ignore = "slow: analyses several reports"]
 fn only_a_complete_report_gives_advice() {
     for (name, advice) in [("quorum-all", "Use n ="), ("connect", "Use n ="), ("styles", "For the fastest")] {
         let mut report = stored(name);

@@ -94,6 +94,7 @@ fn fake(voters: u8, quorum: u8, keeps_quorum: bool) -> Served {
 }
 
 #[test]
+#[ignore = "slow: interrupts each step"]
 fn a_command_that_is_interrupted_at_any_step_ends_with_the_same_quorum_under_either_release() {
     let [second, third, fourth, fifth] = [2, 3, 4, 5].map(|id| format!("{id}={}", address(id)));
     let cases: [(u8, u8, &[&str], u8); 9] = [

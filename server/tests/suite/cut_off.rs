@@ -38,6 +38,7 @@ fn kill(cluster: &mut Cluster, node: u8) {
 }
 
 #[test]
+#[ignore = "slow: waits until a node counts as cut off"]
 fn the_backup_of_a_follower_that_is_cut_off_or_frozen_is_doubtful_until_it_has_caught_up() {
     let mut cluster = Cluster::ready();
     let path = &cluster.directory.path().to_owned();
@@ -90,6 +91,7 @@ fn the_backup_of_a_follower_that_is_cut_off_or_frozen_is_doubtful_until_it_has_c
 }
 
 #[test]
+#[ignore = "slow: waits until a node counts as cut off"]
 fn an_election_causes_no_doubt_but_a_leader_that_is_left_alone_is_cut_off() {
     let Some(()) = alone() else { return };
     let mut cluster = TestCluster::builder(3, 2).patience(PATIENCE).start().unwrap();

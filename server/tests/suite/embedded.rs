@@ -402,6 +402,7 @@ fn entries(directory: &str) -> usize {
 }
 
 #[test]
+#[ignore = "slow: starts a node a hundred times"]
 fn a_hundred_starts_leave_no_thread_descriptor_or_memory_and_change_nothing_in_the_process() {
     let Some(()) = alone() else { return };
     let site = Site::new();

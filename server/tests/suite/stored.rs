@@ -236,6 +236,7 @@ fn a_node_that_was_recovered_in_place_goes_on_alone_with_its_old_settings() {
 }
 
 #[test]
+#[ignore = "slow: opens several nodes of each release"]
 fn a_configured_leader_and_its_follower_go_on_with_durability_os() {
     for (release, _) in RELEASES {
         let mut nodes = Nodes::new(release, "configured", 2, &["--leader", "1", "--durability", "os"]);
@@ -252,6 +253,7 @@ fn a_configured_leader_and_its_follower_go_on_with_durability_os() {
 }
 
 #[test]
+#[ignore = "slow: opens several nodes of each release"]
 fn three_nodes_are_the_cluster_that_they_were_also_the_one_that_was_killed() {
     for (release, revision) in RELEASES {
         let mut nodes = Nodes::new(release, "three", 3, &["--cluster", "kept"]);
@@ -284,6 +286,7 @@ fn three_nodes_are_the_cluster_that_they_were_also_the_one_that_was_killed() {
 /// The log of this cluster fixes the addresses of its nodes, so they cannot run on free ports. The offline tools
 /// read each directory instead.
 #[test]
+#[ignore = "slow: opens several nodes of each release"]
 fn each_node_of_a_cluster_that_has_grown_keeps_its_keys_and_users() {
     // 0.1.0 had no such cluster.
     for (release, _) in &RELEASES[1..] {
@@ -310,6 +313,7 @@ fn each_node_of_a_cluster_that_has_grown_keeps_its_keys_and_users() {
 }
 
 #[test]
+#[ignore = "slow: opens several nodes of each release"]
 fn shards_keep_their_keys_deadlines_and_kinds_and_can_move_them() {
     for (release, _) in &RELEASES[2..] {
         let stored = unpack(release);

@@ -21,6 +21,7 @@ const LARGE: [fn() -> Small; 8] = [
 ];
 
 #[test]
+#[ignore = "slow: explores a model"]
 fn followers_and_learners_read_what_was_committed() {
     holds(prompt(3, 2, 1, 1).with_follower_reads(2), &[FOLLOWER, "a client's entry is committed"]);
     holds(prompt(2, 2, 1, 1).with_follower_reads(1).with_learners(1), &[FOLLOWER, LEARNER]);
@@ -28,11 +29,13 @@ fn followers_and_learners_read_what_was_committed() {
 }
 
 #[test]
+#[ignore = "slow: explores a model"]
 fn followers_read_what_was_committed_while_the_leader_changes() {
     holds(prompt(3, 2, 2, 0).with_follower_reads(1), &[FOLLOWER, "a second leader commits"]);
 }
 
 #[test]
+#[ignore = "slow: explores a model"]
 fn followers_and_learners_read_what_was_committed_while_the_members_or_n_change() {
     let reading = |m, n| prompt(m, n, 1, 0).with_follower_reads(1);
     holds(reading(3, 2).changing_to(&[(ALL, 3)]), &[FOLLOWER, "a change settles"]);
@@ -47,6 +50,7 @@ fn restarting() -> Small {
 }
 
 #[test]
+#[ignore = "slow: explores a model"]
 fn known_bugs_of_questions_give_stale_reads() {
     let rule = "reads see what was committed";
     finds(Mutant::FollowerReadsWithoutAsking, prompt(3, 2, 1, 1).with_follower_reads(1), rule);

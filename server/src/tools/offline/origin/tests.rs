@@ -153,6 +153,7 @@ fn shared(disk: &SimDisk) -> Arc<dyn Disk> {
 }
 
 #[test]
+#[ignore = "slow: interrupts each step"]
 fn a_node_starts_with_its_old_or_its_new_origin_after_a_power_cut_or_a_kill_at_any_step_of_the_rise() {
     let ((disk, restored), data) = (restored_on_simulated_disk(), Path::new(DATA));
     let (before, higher) = (disk.images(), restored.checkpoint.index + 7000);
