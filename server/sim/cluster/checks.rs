@@ -32,9 +32,10 @@ impl Cluster {
         );
         let term = self.oracle.term(index);
         if members.quorums().quorum() == 1 || self.plan.configured_leader().is_some() {
-            let (leader, mark) = (self.oracle.leader(term).map(host_of), self.oracle.mark(index));
+            // A later leader commits the entry through one of its own (R14), which it may apply only in its next turn.
+            let (mut leaders, mark) = (self.oracle.leaders_since(term).map(host_of), self.oracle.mark(index));
             assert!(
-                leader.is_some_and(|leader| self.machines[leader].has_ever_held(index, mark)),
+                leaders.any(|leader| self.machines[leader].has_ever_held(index, mark)),
                 "entry {index} is committed without its leader's disk"
             ); // R13
         }

@@ -413,8 +413,9 @@ impl Oracle {
         self.won.insert(term)
     }
 
-    pub(super) fn leader(&self, term: Term) -> Option<NodeId> {
-        self.leaders.get(&term).map(|member| member.node)
+    /// The leaders of this term and of all later ones.
+    pub(super) fn leaders_since(&self, term: Term) -> impl Iterator<Item = NodeId> {
+        self.leaders.range(term..).map(|(_, member)| member.node)
     }
 
     /// Records a hard state of a node.
