@@ -129,7 +129,7 @@ fn begin(watch: &mut Watch) {
 
 fn begun_watch(client: &Client) -> Watch {
     let mut watch = client.watch(prefix(b""));
-    begin(&mut watch);
+    block_on(watch.begin()).unwrap();
     watch
 }
 
