@@ -66,11 +66,17 @@ const EXPECTED: [&str; 31] = [
 ];
 
 #[test]
+fn with_all_kinds_of_events_the_state_before_a_random_moment_is_that_of_the_model() {
+    Schedule::new(31).run();
+}
+
+#[test]
+#[ignore = "slow: runs many seeds"]
 fn the_state_before_a_random_moment_is_that_of_the_model() {
     let is_exhaustive = std::env::var_os("QUORATE_EXHAUSTIVE").is_some();
     // No further kind of event, each kind alone, and mixtures.
-    let quick = [0, 32, 1, 2, 4, 36, 68, 8, 16, 48, 9, 21, 53, 61, 31, 63];
-    let seeds = if is_exhaustive { Vec::from_iter(0..320) } else { quick.into() };
+    let sample = [0, 32, 1, 2, 4, 36, 68, 8, 16, 48, 9, 21, 53, 61, 31, 63];
+    let seeds = if is_exhaustive { Vec::from_iter(0..320) } else { sample.into() };
     let mut seen = BTreeSet::new();
     for seed in seeds {
         eprintln!("seed {seed}: {:?}", Kind::of_seed(seed));

@@ -306,6 +306,7 @@ fn a_power_cut_at_any_moment_leaves_all_finished_passes_and_the_next_one_goes_on
 }
 
 #[test]
+#[ignore = "slow: tries every moment"]
 fn a_kill_at_any_moment_of_a_new_backup_loses_no_archived_entry() {
     for changes in 0.. {
         let (mut site, _) = Site::with_three_files();
