@@ -76,7 +76,7 @@ fn the_same_seed_is_the_same_run() {
 }
 
 #[test]
-#[ignore = "slow: searches for known bugs"]
+#[ignore = "night: searches for known bugs"]
 fn known_bugs_are_found() {
     CAMPAIGN.find_known_bugs();
 }

@@ -55,15 +55,15 @@ const EVENTS: &[&str] = &[
     LATE_COPIES,
 ];
 
-const MUTANTS: [(Mutant, Option<u64>); 8] = [
-    (Mutant::TombstoneGoesOnceAllHaveIt, Some(14)),
-    (Mutant::LatePageMerged, Some(61)),
-    (Mutant::NoFloor, Some(116)),
-    (Mutant::StampFromWallClock, Some(1)),
-    (Mutant::PositionBeforePage, Some(0)),
-    (Mutant::NoWriterInOrder, Some(35)),
-    (Mutant::NoWriteBack, Some(320)),
-    (Mutant::EmptyMemberCounts, Some(281)),
+const MUTANTS: [Mutant; 8] = [
+    Mutant::TombstoneGoesOnceAllHaveIt,
+    Mutant::LatePageMerged,
+    Mutant::NoFloor,
+    Mutant::StampFromWallClock,
+    Mutant::PositionBeforePage,
+    Mutant::NoWriterInOrder,
+    Mutant::NoWriteBack,
+    Mutant::EmptyMemberCounts,
 ];
 
 #[test]
@@ -79,7 +79,7 @@ fn the_same_seed_is_the_same_run() {
 }
 
 #[test]
-#[ignore = "slow: searches for known bugs"]
+#[ignore = "night: searches for known bugs"]
 fn known_bugs_are_found() {
     CAMPAIGN.find_known_bugs();
 }

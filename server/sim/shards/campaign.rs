@@ -63,24 +63,24 @@ const EVENTS: &[&str] = &[
     "watches that continue after a position",
 ];
 
-const MUTANTS: [(Mutant, Option<u64>); 17] = [
-    (Mutant::ReleaseWithoutHold, Some(15)),
-    (Mutant::WriteCheckedOnlyOnArrival, Some(6)),
-    (Mutant::ReadCheckedOnlyOnArrival, Some(3)),
-    (Mutant::FollowerReadsWithoutAsking, Some(2)),
-    (Mutant::FollowerReusesAnswer, Some(2)),
-    (Mutant::MovedNotRemembered, Some(10)),
-    (Mutant::OwnershipBeforeSession, Some(25)),
-    (Mutant::OffsetNotRaised, Some(5)),
-    (Mutant::PageLoadedOutOfOrder, Some(15)),
-    (Mutant::OldMoveExpected, Some(598)),
-    (Mutant::TargetAbortsFirst, Some(8)),
-    (Mutant::MoveBeforeSweep, Some(3)),
-    (Mutant::MapGrantsSlots, Some(3)),
-    (Mutant::ExpiryDuringHold, Some(206)),
-    (Mutant::NoProbe, Some(64)),
-    (Mutant::HiddenKeysShown, Some(5)),
-    (Mutant::WatchResumesAtNow, Some(5)),
+const MUTANTS: [Mutant; 17] = [
+    Mutant::ReleaseWithoutHold,
+    Mutant::WriteCheckedOnlyOnArrival,
+    Mutant::ReadCheckedOnlyOnArrival,
+    Mutant::FollowerReadsWithoutAsking,
+    Mutant::FollowerReusesAnswer,
+    Mutant::MovedNotRemembered,
+    Mutant::OwnershipBeforeSession,
+    Mutant::OffsetNotRaised,
+    Mutant::PageLoadedOutOfOrder,
+    Mutant::OldMoveExpected,
+    Mutant::TargetAbortsFirst,
+    Mutant::MoveBeforeSweep,
+    Mutant::MapGrantsSlots,
+    Mutant::ExpiryDuringHold,
+    Mutant::NoProbe,
+    Mutant::HiddenKeysShown,
+    Mutant::WatchResumesAtNow,
 ];
 
 #[test]
@@ -96,7 +96,7 @@ fn the_same_seed_is_the_same_run() {
 }
 
 #[test]
-#[ignore = "slow: searches for known bugs"]
+#[ignore = "night: searches for known bugs"]
 fn known_bugs_are_found() {
     CAMPAIGN.find_known_bugs();
 }

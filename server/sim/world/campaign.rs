@@ -60,10 +60,8 @@ pub(crate) struct Campaign {
     /// What even the sample must see.
     pub(crate) common_events: &'static [&'static str],
     pub(crate) events: fn() -> Vec<&'static str>,
-    /// The known bugs, each with a seed that finds it. Any change of a node or of the client may change what a seed
-    /// does. The search then goes on with the next seeds, and prints which one to write here. A bug without a seed
-    /// takes long to find, so only an exhaustive run looks for it.
-    pub(crate) mutants: &'static [(Mutant, Option<u64>)],
+    /// The known bugs that it must find.
+    pub(crate) mutants: &'static [Mutant],
 }
 
 impl<S: Scenario> World<S> {
@@ -179,16 +177,12 @@ impl Campaign {
     pub(crate) fn find_known_bugs(&self) {
         let names = std::env::var("QUORATE_SIM_MUTANTS").ok();
         let mut missed = Vec::new();
-        for &(mutant, seed) in self.mutants {
+        let first = setting("QUORATE_SIM_FIRST").unwrap_or(0);
+        for &mutant in self.mutants {
             let name = format!("{mutant:?}");
-            let is_wanted = match &names {
-                Some(names) => names.split(',').any(|wanted| wanted == name),
-                None => seed.is_some() || is_exhaustive(),
-            };
-            if !is_wanted {
+            if names.as_ref().is_some_and(|names| !names.split(',').any(|wanted| wanted == name)) {
                 continue;
             }
-            let first = setting("QUORATE_SIM_FIRST").or(seed.filter(|_| !is_exhaustive())).unwrap_or(0);
             let search = || (first..first + MUTANT_SEEDS).find_map(|seed| self.run(seed, false).err());
             match on_large_stack(|| with(mutant, search)) {
                 Some(failure) => println!("{name:<28} {}", failure.lines().next().unwrap()),

@@ -2,7 +2,7 @@
 //! test can detect that bug.
 //!
 //! [`with`] switches a mutant on for one thread of a test, and [`shows`] checks that a test detects one.
-//! Each mutant has a directed test or a known seed, so the default run of the tests finds all of them.
+//! Each mutant has a directed test, or is in the list of a campaign of the simulator.
 //! Outside of tests [`is_on`] is always false, and the compiler removes all mutants.
 
 /// A known bug.

@@ -37,7 +37,7 @@ const CAMPAIGN: Campaign = Campaign {
     seconds: 0,
     common_events: &["Writes", STUCK_LINKS],
     events: || Scope::COUNTED.into(),
-    mutants: &[(Mutant::SilentLinkKept, Some(6)), (Mutant::SilentAddressAwaited, Some(115))],
+    mutants: &[Mutant::SilentLinkKept, Mutant::SilentAddressAwaited],
 };
 
 /// The links that drop all packets.
@@ -191,7 +191,7 @@ fn many_clusters_are_back_as_soon_as_their_network() {
 }
 
 #[test]
-#[ignore = "slow: searches for known bugs"]
+#[ignore = "night: searches for known bugs"]
 fn known_bugs_are_found() {
     CAMPAIGN.find_known_bugs();
 }

@@ -28,7 +28,7 @@ const CAMPAIGN: Campaign = Campaign {
     seconds: 60,
     common_events: &[],
     events: || vec![KILLS, CUTS, TRANSFERS],
-    mutants: &[(Mutant::DistanceIgnored, Some(0)), (Mutant::DistanceTakenForQueue, Some(5))],
+    mutants: &[Mutant::DistanceIgnored, Mutant::DistanceTakenForQueue],
 };
 
 fn run(length: Moment) {
@@ -95,7 +95,7 @@ fn many_distant_clusters_elect_a_leader_that_stays() {
 }
 
 #[test]
-#[ignore = "slow: searches for known bugs"]
+#[ignore = "night: searches for known bugs"]
 fn known_bugs_are_found() {
     CAMPAIGN.find_known_bugs();
 }

@@ -56,11 +56,7 @@ const CAMPAIGN: Campaign = Campaign {
     common_events: &[RECOVERIES, "Checkpoints"],
     events: || Fault::COUNTED.into(),
     // The links here drain too soon for `CongestedLeaderObeyed`, which `replica/tests/successors.rs` finds.
-    mutants: &[
-        (Mutant::LateLeaderStays, Some(10)),
-        (Mutant::IdleLinksTrusted, Some(327)),
-        (Mutant::NoHysteresis, Some(14)),
-    ],
+    mutants: &[Mutant::LateLeaderStays, Mutant::IdleLinksTrusted, Mutant::NoHysteresis],
 };
 
 const LONG_CAMPAIGN: Campaign = Campaign {
@@ -253,7 +249,7 @@ fn ten_minutes_of_equal_overload_or_of_health_do_not_pass_the_leadership_round()
 }
 
 #[test]
-#[ignore = "slow: searches for known bugs"]
+#[ignore = "night: searches for known bugs"]
 fn known_bugs_are_found() {
     CAMPAIGN.find_known_bugs();
 }
