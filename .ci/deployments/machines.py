@@ -12,7 +12,7 @@ PATIENCE_S = 300
 PATH = "/usr/sbin:/usr/bin:/sbin:/bin:/share/tools/bin"
 PACKAGES = (
     "systemd systemd-sysv dbus sudo openssh-server iproute2 iptables conntrack procps curl python3 openssl binutils "
-    "podman runc catatonit containerd containernetworking-plugins"
+    "redis-tools podman runc catatonit containerd containernetworking-plugins"
 )
 CGROUPS = Path("/sys/fs/cgroup")
 

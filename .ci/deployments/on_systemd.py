@@ -1,4 +1,4 @@
-"""The life of a cluster of the package: install, upgrade, secure, lose a disk, back up, restore, take over, return."""
+"""The life of a cluster of the package: install, upgrade, secure, grow, repair, restore, take over, return."""
 
 import re
 
@@ -20,6 +20,7 @@ from manual import (
 RECOVERY = "backup"
 DISASTER = "standby"
 DEPLOY = "deploying", "Three machines"
+CHANGE = "changing-a-cluster"
 DATA = "/var/lib/quorate/main"
 
 
@@ -27,6 +28,11 @@ def own(script: str, node: Machine) -> str:
     """Gives a script the node's own number and addresses, as the manual says."""
     script = re.sub(r'(?m)^((?:listen.*|http) = ")10\.0\.0\.1', rf"\g<1>{node.address}", script)
     return script.replace("id = 1", f"id = {node.name[-1]}").replace("node-1/", f"node-{node.name[-1]}/")
+
+
+def for_newcomer(script: str, node: Machine) -> str:
+    """Like `own`, for the steps that the manual shows for node 4 on 10.0.0.4."""
+    return re.sub(r"(node[ -]|id = |10\.0\.0\.)4", rf"\g<1>{node.name[-1]}", script)
 
 
 def mount_new_disk(node: Machine) -> None:
@@ -38,6 +44,7 @@ class Site:
         self.desk = Machine(network, "desk", "10.0.0.100")
         self.nodes = [Machine(network, f"node{number}", f"10.0.0.{number}") for number in (1, 2, 3)]
         self.standby = Machine(network, "node4", "10.1.0.1")
+        self.newcomers = [Machine(network, f"new{number}", f"10.0.0.{number}") for number in (4, 5)]
 
     def moves_data(self, machine: Machine, script: str) -> str:
         servers = [f"{node.address}:7401" for node in [*self.nodes, self.standby]]
@@ -61,6 +68,7 @@ class Site:
         require_refusal(self.desk, restart, ASKS_FOR_CERTIFICATES)
         self.desk.paste(f"export QUORATE_CLIENTS_HAVE_CERTIFICATES=true\n{restart}")
         for node in self.nodes:
+            node.paste(steps("upgrading", "Restart and upgrade", "try-restart"))
             require(VERSION in node.run("sudo /proc/$(pidof quorate-server)/exe --version"), "an old node runs")
             log = node.run("sudo journalctl -u quorate@main")
             require("listens for clients" in log and "not encrypted" not in log, f"a node had no TLS:\n{log}")
@@ -75,12 +83,58 @@ class Site:
         # From here on, a token must be enough: an operator with a CA of their own has no client certificate.
         self.desk.run("rm ca/certificate.pem ca/key.pem")
 
+    def start_proxy(self) -> None:
+        page, application = ("redis-proxy", "Running the Redis proxy"), self.nodes[0]
+        self.desk.paste(steps(*page, "users add"))
+        self.desk.run(f"scp shop.token ca/authority.pem {application.address}:")
+        application.run(f"install -D -t tls authority.pem; ({steps(*page, '--servers')}) >proxy.log 2>&1 &")
+        eventually("the proxy listens", lambda: application.works("grep listening proxy.log"))
+        require(application.run(steps(*page, "redis-cli")).split() == ["OK", "hello"], "the proxy serves no key")
+        application.run("pkill -f 'quorate [r]edis'")
+
+    def update_settings(self, members: dict[int, Machine]) -> None:
+        quorum = re.findall(
+            r"writes need (\d+) of", self.desk.paste(steps(CHANGE, "Update the settings files", "members"))
+        )
+        replicas = ", ".join(f'"{number}={node.address}:7501"' for number, node in members.items())
+        for node in members.values():
+            node.run(f"""sudo sed -Ei '/^(join|quorum|replica) =/d' /etc/quorate/main.toml
+                printf '%s\\n' 'quorum = {quorum[0]}' 'replica = [{replicas}]' | sudo tee -a /etc/quorate/main.toml""")
+
+    def grow(self) -> None:
+        for node in self.newcomers:
+            self.desk.paste(for_newcomer(steps("deploying", "Prepare a machine"), node))
+            node.paste(for_newcomer(steps(CHANGE, "Add and remove nodes", "join", "enable"), node))
+        self.desk.paste(steps(CHANGE, "Add and remove nodes", "members add"))
+        self.update_settings(dict(enumerate([*self.nodes, *self.newcomers], 1)))
+        await_status(self.desk, "all 5 nodes are up")
+
+    def shrink(self) -> None:
+        for node in self.newcomers:
+            self.desk.run(f"quorate members remove {node.name[-1]}")
+            node.run(f"sudo systemctl disable --now quorate@main; sudo rm -r {DATA} /etc/quorate/*")
+        self.update_settings(dict(enumerate(self.nodes, 1)))
+        require(self.desk.run("quorate quorum") == "2", "the quorum of five nodes has stayed")
+
+    def lose_machine(self) -> None:
+        page, new = ("recovery", "Replace a dead machine"), self.newcomers[0]
+        self.nodes[2].run("sudo ip link set eth0 down")
+        self.desk.paste(re.sub(r"(node[ -])4", r"\g<1>3", steps("deploying", "Prepare a machine")))
+        new.paste(steps(*page, "join", "enable"))
+        # The others count the silent machine as connected for 20 s.
+        eventually("node 3 is replaced", lambda: self.desk.works(steps(*page, "members replace")))
+        new.paste(steps(RECOVERY, "Back up by schedule", "FOLLOW", "enable"))
+        self.desk.profile += " QUORATE_SERVERS=10.0.0.1:7401,10.0.0.2:7401,10.0.0.4:7401"
+        self.update_settings(dict(enumerate([*self.nodes[:2], new], 1)))
+        eventually("the cluster is well", lambda: self.desk.attempt(steps(*page, "status")).stdout.startswith("well"))
+
     def lose_disk(self) -> None:
-        self.nodes[2].run(f"sudo systemctl stop quorate@main; sudo rm -r {DATA}")
+        page = "recovery", "Replace a dead disk"
+        self.nodes[2].run(f"{steps(*page, 'stop')}sudo rm -r {DATA}")
         mount_new_disk(self.nodes[2])
-        self.nodes[2].run("sudo systemctl start quorate@main")
+        self.nodes[2].run(steps(*page, "start quorate@main"))
         await_status(self.desk, "not admitted")
-        eventually("node 3 is admitted", lambda: self.desk.works("quorate admit 3 && quorate wait"))
+        eventually("node 3 is admitted", lambda: self.desk.works(steps(*page, "admit", "wait")))
         self.nodes[2].run("sudo pkill -HUP quorate-server")
         eventually("a restart", lambda: self.nodes[2].run("systemctl show -P NRestarts quorate@main") == "1")
         self.desk.run("quorate wait")
@@ -166,8 +220,11 @@ def run(network: Network) -> None:
     with load(site.desk):
         site.upgrade()
     site.add_users()
+    site.start_proxy()
     with load(site.desk):
+        site.grow()
         site.lose_disk()
+        site.shrink()
         site.back_up()
         site.undo()
     with load(site.desk, may_fail=True):
@@ -175,3 +232,4 @@ def run(network: Network) -> None:
     site.take_over()
     with load(site.standby):
         site.go_back()
+    site.lose_machine()
