@@ -48,6 +48,22 @@ impl Cluster {
         }
     }
 
+    /// Checks that a leader counts copies only for entries of its own term (R14). Such a mistake seldom loses an entry.
+    /// Up to `applied`, the highest index that any node has applied, it may have learnt of the commit from a follower.
+    pub(super) fn check_counted(&self, host: Host, applied: Index) {
+        let machine = &self.machines[host];
+        let Some(leader) = machine.replica().filter(|replica| replica.is_leader()) else { return };
+        let (before, term, commit) = (&machine.model, leader.term(), leader.commit());
+        if before.is_leader && before.term == term && commit > before.commit.max(applied) {
+            let of_entry = leader.terms().term(commit);
+            assert_eq!(
+                of_entry,
+                Some(term),
+                "{machine} counts the copies of entry {commit} of an earlier term"
+            );
+        }
+    }
+
     /// Whether enough disks hold a committed entry: those of a quorum of the members at its index, or of a
     /// quorum of the members after a later change that is committed, too. The copies of that change also
     /// commit all entries before it (R27).

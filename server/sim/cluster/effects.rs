@@ -17,6 +17,7 @@ use crate::storage::log::{Durable, LogCommand, LogEvent};
 impl Cluster {
     pub(super) fn check_effects(&mut self, host: Host, effects: &[Effect]) {
         let committed = self.oracle.last();
+        self.check_counted(host, committed);
         effects.iter().for_each(|effect| self.check_effect(host, effect));
         if self.oracle.last() > committed {
             self.check_commit();
