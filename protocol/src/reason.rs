@@ -108,7 +108,7 @@ impl Refusal {
         }
     }
 
-    /// Whether this is the refusal [`moved`].
+    /// Whether this is the refusal [`moved`] or [`arriving`].
     pub fn is_moved(&self) -> bool {
         self.reason() == Reason::Moved
     }
@@ -137,6 +137,12 @@ pub fn moved() -> Refusal {
     let why = "moved: the cluster is sharded, and this shard does not have all that the request needs: use a client \
                of release 0.1.2 or newer, which finds the other shards";
     Refusal::BadRequest(why.into())
+}
+
+/// Like [`moved`], for a watch of slots that an open move brings to the shard. A node cannot tell yet whether the watch's
+/// position is right, and it may be the only one that still sees the move as open.
+pub fn arriving() -> Refusal {
+    Refusal::BadRequest("moved: the slots are on their way to this shard: try again".into())
 }
 
 /// The refusal of a batch whose keys are in several slots.

@@ -71,5 +71,6 @@ mod traces;
 #[path = "../../../server/tests/suite/transcript.rs"]
 mod transcript;
 mod watch_batches;
+mod watch_moves;
 mod watch_staleness;
 mod watches;

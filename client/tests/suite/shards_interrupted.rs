@@ -11,10 +11,14 @@ use std::time::Duration;
 use futures_lite::{StreamExt, future};
 use quorate_client::shard::{Report, Slots, Standing, slot_of};
 use quorate_client::{Client, Consistency, ErrorKind, Event, MoveStage, starting_with};
+use quorate_protocol::request::{Range, RangeEnd};
+use quorate_protocol::response::{Outcome, Response};
+use quorate_protocol::{extension, parse, shard};
 use quorate_server::testing::TestCluster;
 use smol::block_on;
 
 use crate::shards::{builder, connect};
+use crate::shards_late::exchange;
 
 fn slot(key: &str) -> Slots {
     slot_of(key.as_bytes()).into_iter().collect()
@@ -117,6 +121,23 @@ fn the_token_of_current_then_changes_does_not_go_back_when_its_key_moves_to_lowe
         assert!(token.index() >= reported, "a watch after {token} would repeat the change {reported}");
         if token.shard() == Some(2) { Poll::Ready(()) } else { Poll::Pending }
     }));
+}
+
+#[test]
+fn only_the_target_of_an_open_move_tells_a_watch_that_its_slots_are_arriving() {
+    let ([first, second], client) = two();
+    block_on(client.shards().move_slots(&slot("gone"), 2)).unwrap();
+    interrupt_move(&first, "k", |reports| reports[1].moving().is_some() && !has_released(&reports[0]));
+    let reports = reports(&client);
+    for (shard, report, owned, expected) in [
+        (&second, &reports[1], slot("k"), shard::arriving()),
+        (&second, &reports[1], slot("other"), shard::moved()),
+        (&first, &reports[0], Slots::all(), shard::moved()),
+    ] {
+        let (range, after) = (Range { start: b"a", end: RangeEnd::Before(b"z") }, Some(report.token));
+        let answer = exchange(shard, extension::Operation::WatchShard { range, after, owned });
+        assert_eq!(parse::<Response<'_>>(&answer).unwrap().outcome, Outcome::Refused(expected));
+    }
 }
 
 #[test]

@@ -17,13 +17,13 @@ use smol::block_on;
 use crate::fake::simulated::Simulation;
 use crate::shards::{builder, connect};
 
-/// Sends one request of a command to a shard of one node.
-pub(crate) fn ask(shard: &TestCluster, request: Request) -> Report {
+/// Sends one request to a shard of one node, and returns the body of its first answer.
+pub(crate) fn exchange(shard: &TestCluster, operation: extension::Operation<'_>) -> Vec<u8> {
     let (mut stream, mut input) = (TcpStream::connect(&shard.addresses()[0]).unwrap(), Vec::new());
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let [mut hello, mut asked] = [Vec::new(), Vec::new()];
     Hello { cluster: "", authentication: &[], role: Role::Client }.encode(&mut hello);
-    frame::encode(&extension::Request::new(extension::Operation::Shard(request)), &mut asked);
+    frame::encode(&extension::Request::new(operation), &mut asked);
     let [_welcome, answer] = [hello, asked].map(|sent| {
         stream.write_all(&sent).unwrap();
         input.clear();
@@ -36,6 +36,12 @@ pub(crate) fn ask(shard: &TestCluster, request: Request) -> Report {
             input.extend(byte);
         }
     });
+    answer
+}
+
+/// Sends one request of a command.
+pub(crate) fn ask(shard: &TestCluster, request: Request) -> Report {
+    let answer = exchange(shard, extension::Operation::Shard(request));
     match parse::<extension::Response<'_>>(&answer).unwrap().outcome {
         extension::Outcome::Shard(Answer::Report(report)) => *report,
         other => panic!("{other:?}"),

@@ -18,7 +18,7 @@ use crate::message::bounded;
 use crate::request::Token;
 use crate::{ClusterId, Index, Term, limits};
 
-pub use crate::reason::{across_slots, moved};
+pub use crate::reason::{across_slots, arriving, moved};
 #[doc(hidden)]
 pub use eras::{Era, Eras};
 pub use map::{Location, Map, Owner, Standing};
@@ -162,6 +162,13 @@ pub struct Move {
     pub pages: u64,
     /// At the source: the ticket, once it has released the slots.
     pub ticket: Option<Ticket>,
+}
+
+impl Move {
+    /// Whether the move brings any of these slots to this shard.
+    pub fn brings(&self, slots: &Slots, to: ShardId) -> bool {
+        self.to == to && !self.slots.common(slots).is_empty()
+    }
 }
 
 impl Report {

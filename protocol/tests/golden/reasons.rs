@@ -10,6 +10,7 @@ fn each_reason_becomes_its_released_bytes_and_comes_back() {
     let invalid = |why: InvalidRequest| Refusal::BadRequest(why.to_string());
     let refusals = [
         reason::moved(),
+        reason::arriving(),
         reason::across_slots(),
         reason::no_credentials(),
         reason::unknown_certificate("app"),

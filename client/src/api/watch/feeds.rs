@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use quorate_protocol::request::Token;
 use quorate_protocol::shard::{
-    self, Departure, Location, Move, ShardId, Slots, Standing, shard_of, slot_of, unmark,
+    self, Departure, Location, ShardId, Slots, Standing, shard_of, slot_of, unmark,
 };
 use quorate_protocol::{ClusterId, parse};
 
@@ -308,7 +308,10 @@ async fn find(subject: Arc<Subject>, detail: Detail, from: Option<ResumePoint>) 
                 if begun.as_ref().is_err_and(Error::is_moved) {
                     let report = routing.router.follow(shard_of(after), client.deadline).await?;
                     begun = attempt(Target::Leader).await;
-                    if begun.as_ref().is_err_and(Error::is_moved) && may_take(&report, &slots, after) {
+                    if let Err(Error::Refused(refusal)) = &begun
+                        && (*refusal == shard::arriving()
+                            || refusal.is_moved() && may_take(&report, &slots, after))
+                    {
                         return Err(no_owner());
                     }
                 }
@@ -346,10 +349,11 @@ async fn begin(
     std::future::poll_fn(|cx| feed.poll_begin(cx)).await.map(|()| feed)
 }
 
-/// Whether a shard may be about to take the slots of a leg. Any node answers with a report, so it may be too old to tell.
+/// Whether a shard may be about to take the slots of a leg, which the refusal of a node of 0.1.7 does not say. Any node
+/// answers with a report, so it may be too old to tell.
 fn may_take(report: &shard::Report, slots: &Slots, after: Token) -> bool {
-    let is_coming = |moving: &Move| moving.to == report.shard && !moving.slots.common(slots).is_empty();
-    report.token.index < after.index || report.moving().is_some_and(is_coming)
+    report.token.index < after.index
+        || report.moving().is_some_and(|moving| moving.brings(slots, report.shard))
 }
 
 /// The error of a stream that was to go on after this entry. A removed shard may never answer again.

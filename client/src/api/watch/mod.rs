@@ -62,8 +62,8 @@ use feeds::Feeds;
 ///
 /// - [`Error::Invalid`]: no key can be in the range.
 /// - [`Refusal::HistoryLost`](crate::Refusal::HistoryLost): replicas keep only the latest changes, and no
-///   reachable replica still has those that come next. A replica that cannot be reached is first tried until the
-///   client's timeout. If one is behind or not ready, the error is a retryable one instead.
+///   reachable replica still has those that come next. A replica that cannot be reached, is behind or is not
+///   ready is first tried until the client's timeout.
 /// - [`Error::Stale`]: no current replica serves the watch. The timeout applies whenever the watch starts or moves to
 ///   another replica. If it starts after a token that no replica has reached, the cause is
 ///   [`Refusal::Behind`](crate::Refusal::Behind).

@@ -138,13 +138,11 @@ impl<E: Effects> Round<'_, E> {
             Refusal::TokenLost // The client has seen an entry that is lost (R23).
         } else if index < self.store.history().oldest() {
             Refusal::HistoryLost { after: index, oldest: self.store.history().oldest() }
-        } else if self
-            .store
-            .shard()
-            .zip(watch.owned.as_ref())
-            .is_some_and(|(own, slots)| !own.has_owned(slots, index))
+        } else if let Some((own, slots)) = self.store.shard().zip(watch.owned.as_ref())
+            && !own.has_owned(slots, index)
         {
-            shard::moved()
+            let is_arriving = own.moving().is_some_and(|moving| moving.brings(slots, own.id()));
+            if is_arriving { shard::arriving() } else { shard::moved() }
         } else {
             let stage = if index < self.watches.live.through() { Stage::Parked } else { Stage::Live };
             table.get(id).present = applied;
