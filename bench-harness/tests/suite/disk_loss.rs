@@ -57,9 +57,11 @@ fn with_fullest_of(survivors: &[u8], directory: &Path, arguments: &str) -> (Run,
 fn one_copy_loses_exactly_the_acknowledged_writes_that_no_follower_holds() {
     // With few keys, each of them loses many writes.
     for keys in [100_000, 10] {
+        // The count includes a write that has timed out and still reached a follower, so a stall must not cause one.
+        let load = LOAD.replace("--timeout 1s", "--timeout 4s");
         let directory = tempfile::tempdir().unwrap();
         let arguments = format!(
-            "--quorum 1 --scenario leader-disk-loss --rate 1k --duration 6s --keys {keys} {NODE_1_LEADS} {LOAD}"
+            "--quorum 1 --scenario leader-disk-loss --rate 1k --duration 6s --keys {keys} {NODE_1_LEADS} {load}"
         );
         let (run, held) = with_fullest_of(&[2, 3], directory.path(), &arguments);
         let lost = run.disk_loss().unwrap().lost_writes;
