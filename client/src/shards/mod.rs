@@ -35,7 +35,7 @@ pub use legs::{InvalidPosition, WatchPosition};
 pub(crate) use merge::{Merged, Seen, ShardPage, items_per_shard, merge};
 pub use mover::{Copies, MoveProgress, MoveStage, Mover};
 pub use router::{HOME, Router, SearchLimit};
-pub(crate) use {legs::Legs, legs::ResumePoint, router::no_owner, router::unknown};
+pub(crate) use {legs::Legs, legs::ResumePoint, router::OWNER_PAUSE_MAX, router::no_owner, router::unknown};
 
 /// A future that any thread can run.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

@@ -39,7 +39,7 @@ pub const HOME: ShardId = 0;
 const MAP_REFRESH_WAIT: Duration = Duration::from_millis(250);
 
 /// The longest pause of a call that finds no owner.
-const PAUSE_MAX: Duration = Duration::from_millis(128);
+pub(crate) const OWNER_PAUSE_MAX: Duration = Duration::from_millis(128);
 
 /// Until when a call looks for the owner of its slots.
 #[derive(Debug)]
@@ -235,7 +235,7 @@ impl Router {
     ) -> Result<(), Error> {
         let left = || Some(until.saturating_duration_since(runtime::now())).filter(|left| !left.is_zero());
         if refusals >= 3 {
-            let pause = Duration::from_millis(1 << (refusals - 3).min(16)).min(PAUSE_MAX);
+            let pause = Duration::from_millis(1 << (refusals - 3).min(16)).min(OWNER_PAUSE_MAX);
             Timer::after(pause.min(left().ok_or_else(no_owner)?)).await;
         }
         // Usually the first of many refused calls has brought the map up to date.

@@ -2,9 +2,10 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use quorate_client::shard::{Answer, Location, Map, Move, Report, Request, Slots, State};
-use quorate_client::{Error, ErrorKind, Refusal};
+use quorate_client::{Error, ErrorKind, Refusal, runtime};
 use quorate_protocol::extension::{self, Operation};
 use quorate_protocol::response::Outcome;
 use quorate_protocol::shard::MoveId;
@@ -51,8 +52,12 @@ async fn serve(connection: Connection, report: Report, refusal: &Refusal) {
     }
 }
 
-/// Begins a watch at a leader and its follower, which refuse it in these ways.
 fn resume(moving: Option<Move>, leader: Refusal, follower: Refusal) -> Error {
+    timed_resume(moving, leader, follower).0
+}
+
+/// Begins a watch at a leader and its follower, which refuse it in these ways.
+fn timed_resume(moving: Option<Move>, leader: Refusal, follower: Refusal) -> (Error, Duration) {
     let (sim, addresses) = (Simulation::start(), Rc::new(RefCell::new(Vec::<String>::new())));
     for (node, refusal) in [(1, leader), (2, follower)] {
         let (known, moving) = (addresses.clone(), moving.clone());
@@ -66,7 +71,14 @@ fn resume(moving: Option<Move>, leader: Refusal, follower: Refusal) -> Error {
     let client = patient(addresses.borrow().clone()).connect().unwrap();
     sim.run(client.shards().map()).unwrap();
     let mut events = client.watch(..).after(format!("q1-3-{POSITION}").parse().unwrap()).events();
-    sim.run(events.begin()).unwrap_err()
+    let began = runtime::now();
+    (sim.run(events.begin()).unwrap_err(), runtime::now() - began)
+}
+
+#[test]
+fn a_watch_does_not_spin_while_a_move_is_open_and_reports_a_wrong_position_at_once() {
+    assert!(timed_resume(None, shard::arriving(), shard::arriving()).1 >= Duration::from_millis(100));
+    assert_eq!(timed_resume(None, shard::moved(), shard::moved()).1, Duration::ZERO);
 }
 
 #[test]

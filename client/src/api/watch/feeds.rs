@@ -20,7 +20,8 @@ use crate::api::shards::routing::Routing;
 use crate::cluster::call::{Detail, Target};
 use crate::cluster::shared::Shared;
 use crate::model::event::Report;
-use crate::shards::{Legs, ResumePoint, join_all, no_owner, unknown};
+use crate::runtime::Timer;
+use crate::shards::{Legs, OWNER_PAUSE_MAX, ResumePoint, join_all, no_owner, unknown};
 use crate::{Consistency, Error, ErrorKind, Refusal};
 
 pub(super) struct Feeds {
@@ -312,6 +313,8 @@ async fn find(subject: Arc<Subject>, detail: Detail, from: Option<ResumePoint>) 
                         && (*refusal == shard::arriving()
                             || refusal.is_moved() && may_take(&report, &slots, after))
                     {
+                        // Applications poll again at once, and the move may stay open for long.
+                        Timer::after(OWNER_PAUSE_MAX).await;
                         return Err(no_owner());
                     }
                 }
