@@ -81,6 +81,11 @@ impl Plan {
         (self.memory_mib / 16).min(64) * MIB
     }
 
+    /// The sample is too short to reach the default interval of checkpoints.
+    pub(crate) fn checkpoint_mib(self) -> Option<u64> {
+        self.time.is_zero().then_some(self.memory_mib / 2)
+    }
+
     /// The size of each node's own disk, if it has one. A small one has what the manual plans for a full store, with an
     /// eighth of the fixed part.
     pub(crate) fn disk_bytes(self) -> Option<u64> {
@@ -103,14 +108,11 @@ impl Plan {
         3 * WAIT_MAX + Duration::from_secs(self.memory_mib / 2)
     }
 
-    /// The options of the nodes. Checkpoints keep their default pace, and little log is kept for followers. On small
-    /// disks, the nodes have to see to that themselves.
+    /// The options of the nodes. Little log is kept for followers. On small disks, the nodes have to see to that
+    /// themselves. Checkpoints keep their default pace.
     pub(crate) fn options(self) -> impl Iterator<Item = String> {
-        let for_little_log = [
-            ("checkpoint-mib", self.memory_mib / 2),
-            ("segment-mib", self.segment_bytes() / MIB),
-            ("log-retention-mib", self.segment_bytes() / MIB),
-        ];
+        let for_little_log =
+            [("segment-mib", self.segment_bytes() / MIB), ("log-retention-mib", self.segment_bytes() / MIB)];
         let is_ample = self.disk_bytes().is_none() || !self.draws_small_disks();
         let options = [
             ("memory-mib", self.memory_mib),
@@ -122,6 +124,7 @@ impl Plan {
             ("busy-poll-us", 0),
         ];
         let options = options.into_iter().chain(for_little_log.into_iter().filter(move |_| is_ample));
+        let options = options.chain(self.checkpoint_mib().map(|mib| ("checkpoint-mib", mib)));
         options.map(|(name, value)| format!("--{name}={value}"))
     }
 }
