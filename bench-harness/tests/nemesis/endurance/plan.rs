@@ -81,11 +81,6 @@ impl Plan {
         (self.memory_mib / 16).min(64) * MIB
     }
 
-    /// The sample is too short to reach the default interval of checkpoints.
-    pub(crate) fn checkpoint_mib(self) -> Option<u64> {
-        self.time.is_zero().then_some(self.memory_mib / 2)
-    }
-
     /// The size of each node's own disk, if it has one. A small one has what the manual plans for a full store, with an
     /// eighth of the fixed part.
     pub(crate) fn disk_bytes(self) -> Option<u64> {
@@ -124,7 +119,10 @@ impl Plan {
             ("busy-poll-us", 0),
         ];
         let options = options.into_iter().chain(for_little_log.into_iter().filter(move |_| is_ample));
-        let options = options.chain(self.checkpoint_mib().map(|mib| ("checkpoint-mib", mib)));
+        // Only with the default interval do the files stay within the planned space, but a small store rarely reaches it.
+        let is_small = self.memory_mib < MINUTE.memory_mib;
+        let options =
+            options.chain((is_ample && is_small).then_some(("checkpoint-mib", self.memory_mib / 2)));
         options.map(|(name, value)| format!("--{name}={value}"))
     }
 }

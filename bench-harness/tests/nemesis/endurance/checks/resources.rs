@@ -68,13 +68,9 @@ impl<'a> Resources<'a> {
     pub(crate) fn new(plan: Plan, journal: &'a Journal) -> Self {
         journal.require("seen", &[CHECKPOINT, NEARLY_FULL]);
         let (limit_mib, segment_mib) = (plan.memory_bytes() / MIB, plan.segment_bytes() / MIB);
-        let disk_mib = match plan.checkpoint_mib() {
-            // The space that the manual plans.
-            None => 4 * limit_mib + 512,
-            // For so small a store, that would allow anything. A segment each is kept for followers, partly
-            // dropped, partly filled, and prepared.
-            Some(_) => 6 * limit_mib + 4 * segment_mib + DISK_ALLOWANCE_MIB,
-        };
+        // The manual's plan, for data as large as the limit. Its fixed part would hide any waste of a small store. There,
+        // a segment each is kept for followers, partly dropped, partly filled, and prepared.
+        let disk_mib = (4 * limit_mib + 512).min(6 * limit_mib + 4 * segment_mib + DISK_ALLOWANCE_MIB);
         // Unoptimised programs have much more code, and their queues are longer.
         let allowance_mib = if plan.is_sample() { 2 * ALLOWANCE_MIB } else { ALLOWANCE_MIB };
         Self {
