@@ -13,6 +13,10 @@ NODES = 1, 2, 3
 SUBNET = "192.168.77"
 DISK_BYTES = 320 << 20  # mkfs.xfs refuses under 300 MiB.
 
+# ext4's checksums span several sectors. If a cut tears the journal's commit block, Linux 6.1 says that the transaction
+# is corrupt, and refuses to mount. Later kernels accept that block: see jbd2_commit_block_csum_verify_partial.
+MKFS_OPTIONS = {"ext4": ["-O^metadata_csum"], "xfs": []}
+
 # Each needs only those before it. ext4 is a part of the kernel.
 MODULES = (
     *("virtio", "virtio_ring", "virtio_pci_legacy_dev", "virtio_pci_modern_dev", "virtio_pci", "virtio_blk"),
@@ -70,7 +74,7 @@ class Machine:
         self.console = initramfs.with_name(f"console-{node}")
         image = initramfs.with_name(f"disk-{node}")
         call("truncate", f"--size={DISK_BYTES}", image)
-        call(*MKFS[fs], image)
+        call(*MKFS[fs], *MKFS_OPTIONS[fs], image)
         self.disk = Disk(stack, image, is_lying)
         # The first options save seconds of each boot, and keep a slow one from failing.
         options = "quiet mitigations=off cryptomgr.notests no_timer_check ipv6.disable=1 console=ttyS0 panic=-1"
