@@ -179,6 +179,14 @@ mod tests {
         following.pass(&Cut::default())
     }
 
+    /// If the uptime stood still, each pass would take the time since the last one for a step of the clock.
+    #[test]
+    fn the_uptime_of_the_system_clock_includes_its_sleeps() {
+        let (before, pause) = (SystemClock.uptime(), Duration::from_millis(1));
+        SystemClock.sleep(pause);
+        assert!(SystemClock.uptime() >= before + pause);
+    }
+
     #[test]
     fn a_gap_asks_for_a_backup_but_not_in_the_pause_after_an_extra_one() {
         let site = idle_site();

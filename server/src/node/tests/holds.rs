@@ -2,11 +2,12 @@
 
 use quorate_protocol::ClusterId;
 use quorate_protocol::extension::{Expiry, Record, ValueKind};
+use quorate_protocol::response::SessionError;
 use quorate_protocol::shard::{
     self, Copied, Location, Map, MoveId, Page, Slots, Stage, State, Step, slot_of,
 };
 
-use super::sessions::{open_session, with_acks, write_in};
+use super::sessions::{open_session, session_error, with_acks, write_in};
 use super::steps::{put, steps};
 use super::*;
 use crate::support::logged::logged;
@@ -52,6 +53,15 @@ fn hold(world: &mut World) -> Step {
         )
     };
     Step::Release { id, pages: (1..1000).find(is_complete).unwrap(), target: Token::default() }
+}
+
+/// Takes these slots from shard 2, which has reached this revision.
+fn take(world: &mut World, slots: Slots, revision: Index) {
+    let (id, secret) = (MoveId { from: 2, number: revision }, [7; 16]);
+    step(world, Step::Expect { id, slots, secret });
+    let mut seal = [0; 16];
+    blake3::Hasher::new().update(&secret).update(&revision.to_le_bytes()).finalize_xof().fill(&mut seal);
+    step(world, Step::Take(shard::Ticket { id, revision, seal }));
 }
 
 fn pass(world: &mut World, ticks: usize) {
@@ -185,13 +195,8 @@ fn the_due_keys_of_a_move_without_a_mover_do_not_keep_others_from_expiring() {
 fn the_line_of_a_slow_write_has_its_times_after_a_move_has_raised_the_revisions() {
     let mut world = World::formed(3, 2);
     step(&mut world, join(false));
-    let id = MoveId { from: 2, number: 1 };
-    let secret = [7; 16];
-    let revision = 1_000_000_u64;
-    step(&mut world, Step::Expect { id, slots: slots("a"), secret });
-    let mut seal = [0; 16];
-    blake3::Hasher::new().update(&secret).update(&revision.to_le_bytes()).finalize_xof().fill(&mut seal);
-    step(&mut world, Step::Take(shard::Ticket { id, revision, seal }));
+    let revision = 1_000_000;
+    take(&mut world, slots("a"), revision);
     assert!(world.ask(1, set("a", "1")).receipt().index > revision);
 
     world.machine(1).effects.calls = Some(Calls::new(Duration::from_millis(10)));
@@ -201,4 +206,22 @@ fn the_line_of_a_slow_write_has_its_times_after_a_move_has_raised_the_revisions(
     let lines = logged(|| pass(&mut world, 1));
     let line = "slow write: answered after 50 ms; on this node's disk: after 50 ms; committed: after 50 ms";
     assert_eq!(lines.matches(line).count(), 3, "{lines}");
+}
+
+#[test]
+#[ignore = "slow: a shard forgets revisions only after a thousand moves"]
+fn a_repeated_write_gets_its_first_receipt_until_the_shard_has_forgotten_its_revision() {
+    let mut world = World::formed(1, 1);
+    let owned = step(&mut world, join(false)).owned;
+    take(&mut world, slots("key"), 1000);
+    let session = open_session(&mut world, 1);
+    let write = || write_in(session, 1, "once");
+    let first = world.ask(1, write()).receipt().index;
+
+    let foreign = Slots::all().without(&owned).without(&slots("key"));
+    for (slot, moves) in foreign.iter().zip(1..=1024) {
+        assert_eq!(world.ask(1, write()).receipt().index, first, "before move {moves}");
+        take(&mut world, [slot].into_iter().collect(), 1000 * (moves + 1));
+    }
+    assert_eq!(session_error(&world.ask(1, write())), SessionError::SequencePassed);
 }
