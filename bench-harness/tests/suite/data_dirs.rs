@@ -86,7 +86,7 @@ fn with_temp_dir(temp_dir: &Path, directory: &Path, arguments: &str) -> Output {
     command.output().unwrap()
 }
 
-const BRIEF: &str = "--replicas 1 --clients 1 --duration 100ms --warmup 0s --timeout 60s --output out";
+const BRIEF: &str = "--replicas 1 --clients 1 --duration 300ms --warmup 0s --timeout 60s --output out";
 
 #[test]
 fn the_data_is_on_a_disk_unless_the_harness_is_told_otherwise() {
@@ -161,7 +161,7 @@ fn each_node_of_each_system_keeps_its_data_in_its_own_directory() {
 #[ignore = "slow: measures real nodes"]
 fn quorate_leads_from_the_first_disk_as_other_stores_do() {
     let disks = Disks::new(3);
-    let arguments = "--clients 1 --duration 100ms --warmup 0s --timeout 60s --repeats 4 --output out";
+    let arguments = "--clients 1 --duration 1s --warmup 0s --timeout 60s --repeats 4 --output out";
     let output = disks.harness(arguments).output().unwrap();
     assert!(output.status.success(), "{}", said(&output));
     let runs = saved(disks.directory.path()).runs;
