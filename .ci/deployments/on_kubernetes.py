@@ -174,6 +174,8 @@ def production(desk: Machine, mortal: Machine) -> None:
     desk.run(f"""kubectl create -f - <<<'{{"apiVersion": "v1", "kind": "PersistentVolumeClaim",
         "metadata": {{"name": "data-quorate-0"}}, "spec": {{"volumeName": "{disk}",
         "accessModes": ["ReadWriteOnce"], "resources": {{"requests": {{"storage": "20Gi"}}}}}}}}'""")
+    # Until the claim is bound, its pod cannot be scheduled, and another one could take the machine.
+    desk.run("kubectl wait pvc data-quorate-0 --for jsonpath='{.status.phase}'=Bound --timeout 2m")
     desk.paste(steps(PAGE, "Install", "certificates init", "certificates issue", "apply"))
     add_users(desk)
     desk.run("quorate set greeting hello; seq -f '%g\t'$(printf %01000d 0) 20000 | ./manage quorate import")
